@@ -82,7 +82,7 @@ impl Client {
             attempts: Attempts::new(options),
             ring: RingView::new(endpoints),
             id: clock::random_id(),
-            sequence: AtomicU64::new(0),
+            sequence: AtomicU64::new(clock::random_id()),
             turn: AtomicUsize::new(0),
             refreshing: AtomicBool::new(false),
             stop: CancellationToken::new(),
@@ -295,11 +295,10 @@ impl Client {
     }
 
     fn next_request_id(&self) -> RequestId {
-        let sequence = self.shared.sequence.fetch_add(1, Ordering::Relaxed) + 1;
-        RequestId {
-            client: self.shared.id,
-            sequence,
-        }
+        let sequence = self.shared.sequence.fetch_add(1, Ordering::Relaxed);
+        let annulus_causality::RequestId { client, sequence } =
+            annulus_causality::RequestId::dated(self.shared.id, sequence);
+        RequestId { client, sequence }
     }
 }
 

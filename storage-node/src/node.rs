@@ -415,6 +415,7 @@ fn connect(
     let peers = Peers::new(
         Arc::new(transport.clone()),
         data.placement.clone(),
+        data.replica.clone(),
         clock.clone(),
     );
     let parts = NodeParts {

@@ -6,7 +6,8 @@ OPTIONS = [("grpc.lb_policy_name", "round_robin"), ("grpc.default_authority", "l
 AGAIN = {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.DEADLINE_EXCEEDED}
 
 store = kv_pb2_grpc.KeyValueStub(grpc.insecure_channel(NODES, OPTIONS))
-client, sequence = random.randrange(1, 2**64), itertools.count(1)
+DATED = 0x44415445 << 32  # promises that each retry has tried_ms
+client, sequence = DATED | random.getrandbits(32), itertools.count(random.getrandbits(63))
 
 def call(method, request, seconds=5):
     began = time.monotonic()

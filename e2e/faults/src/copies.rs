@@ -140,6 +140,7 @@ fn frames(placement: &Placement, node: NodeId, bodies: Vec<request::Body>) -> Ve
         .zip(bodies)
         .map(|(id, body)| Request {
             session: String::new(),
+            logs: None,
             id,
             epoch: placement.epoch().0,
             deadline_ms: DEADLINE_MS,

@@ -110,6 +110,21 @@ impl KeyState {
         written.into_iter().chain(remembered).min()
     }
 
+    /// Returns the stamp of an event that is a sibling or a remembered request.
+    pub fn stamp_of(&self, dot: Dot) -> Option<HlcStamp> {
+        let siblings = self.siblings.iter().map(|it| (it.dot, it.stamp));
+        let recent = self.recent.as_slice().iter().map(|it| (it.dot, it.stamp));
+        let mut events = siblings.chain(recent);
+        events.find(|event| event.0 == dot).map(|event| event.1)
+    }
+
+    /// Returns the requests that the key knows, with their stamps. One may come twice.
+    pub fn requests(&self) -> impl Iterator<Item = (RequestId, HlcStamp)> {
+        let siblings = self.siblings.iter();
+        let siblings = siblings.filter_map(|it| Some((it.request_id?, it.stamp)));
+        siblings.chain(self.recent.as_slice().iter().map(|it| (it.id, it.stamp)))
+    }
+
     /// Whether a value or tombstone of this request is there, and the request wanted to write something else.
     pub fn contradicts(&self, id: RequestId, content: &Content) -> bool {
         self.written_by(id).is_some_and(|sibling| {

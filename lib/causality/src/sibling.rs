@@ -75,6 +75,22 @@ pub struct RequestId {
     pub sequence: u64,
 }
 
+impl RequestId {
+    /// Upper half of `client` in the ids of clients that say the age of each retry.
+    const DATED: u64 = 0x4441_5445 << 32;
+
+    /// Returns an id whose client promises to say the age of each retry. Of `client`, only the lower half is used.
+    pub const fn dated(client: u64, sequence: u64) -> Self {
+        let client = Self::DATED | (client & 0xFFFF_FFFF);
+        Self { client, sequence }
+    }
+
+    /// Whether a try that says no age is known to be the first. If not, the key's owners have to remember the id.
+    pub const fn is_dated(self) -> bool {
+        self.client >> 32 == Self::DATED >> 32
+    }
+}
+
 /// A value or tombstone that no known write has replaced.
 ///
 /// The dot determines all the rest: two replicas with the same dot have the same sibling (invariant I1), but that

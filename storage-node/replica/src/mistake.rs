@@ -97,6 +97,12 @@ pub enum Mistake {
     DropsInDoubt,
     /// A node whose disk was reset to an older copy serves as if nothing had happened.
     OlderDiskServes,
+    /// Owners forget the id of a request as soon as its key does.
+    RequestIdsForgotten,
+    /// A retry of a delete that finds nothing leaves no tombstone.
+    RetriedDeleteLeavesNothing,
+    /// A node counts its own copy for a quorum although no other node knows how far its log is written.
+    OwnCopyUnwitnessed,
     /// A process keeps running after it was told that another process is its node.
     TwinStays,
     /// A node does not report that its disk hangs.

@@ -20,7 +20,6 @@ pub(crate) fn own_state(
 ) -> OwnState {
     OwnState {
         generation: replica.generation(),
-        settled_generation: replica.settled_generation(),
         requests_in_flight: Box::new(requests_in_flight),
         disk: Box::new({
             let replica = replica.clone();
@@ -36,26 +35,6 @@ pub(crate) fn own_state(
             move || hints.backlog_bytes()
         }),
         keyspaces: keyspaces.clone(),
-        vouches: Box::new({
-            let replica = replica.clone();
-            move || replica.vouches()
-        }),
-        written: Box::new({
-            let replica = replica.clone();
-            move || replica.written()
-        }),
         recognised: Box::new(move |verdict| verdicts.take(verdict)),
-        remembered: replica.remembered(),
-        remember: Box::new({
-            let replica = replica.clone();
-            move |record| {
-                let replica = replica.clone();
-                Box::pin(async move {
-                    if let Err(error) = replica.remember(record).await {
-                        tracing::debug!(%error, "what is known of the others' disks is not kept");
-                    }
-                })
-            }
-        }),
     }
 }

@@ -1,11 +1,11 @@
 //! Decides whether this node may vouch for its disk, depending on what the other nodes know of it.
 //!
-//! After a restart, a node answers nothing until another node has confirmed that its disk is the latest, or no other
-//! node answers. A node with an older disk (a restored snapshot) keeps its data, under new vnode ids, until its copies
+//! After a restart, a node answers nothing until it has checked its disk against what all nodes in reach know
+//! of it. A node with an older disk (a restored snapshot) keeps its data, under new vnode ids, until its copies
 //! are complete again. A second process with the same identity ends. Until it is certain that there is no such process,
 //! this node has no vote in agreements between the owners of a key, because the votes of both would count as one.
 //!
-//! A node that serves among others without a witness, while some have not answered, may be on an older disk. So it
+//! A node that serves among others while some have not answered, may be on an older disk. So it
 //! takes new vnode ids first.
 //!
 //! If all disks of a ring are restored, none of its nodes can tell, but other sites still have the dots that they have
@@ -38,6 +38,8 @@ struct Reasons {
     /// Whether other nodes know, or may yet know, that this disk is an older copy.
     is_in_doubt: bool,
     ids: VnodeIds,
+    /// Whether the node has vouched for its disk in this run.
+    has_served: bool,
 }
 
 impl Switch {
@@ -46,6 +48,7 @@ impl Switch {
         change(&mut reasons);
         let vouches = !reasons.is_in_doubt && reasons.ids != VnodeIds::Suspect;
         self.replica.set_vouches(vouches);
+        reasons.has_served |= self.replica.vouches();
     }
 }
 
@@ -53,13 +56,12 @@ impl Reasons {
     fn take(&mut self, verdict: Verdict) {
         match verdict {
             Verdict::Latest | Verdict::Unwitnessed | Verdict::Unchecked => self.is_in_doubt = false,
-            Verdict::Met | Verdict::OlderDisk => self.is_in_doubt = true,
+            Verdict::Met => self.is_in_doubt = true,
             Verdict::Forgotten | Verdict::Twin | Verdict::Sole | Verdict::Outbids(_) => {}
         }
         self.ids = match (self.ids, verdict) {
             (VnodeIds::NeedAnswers | VnodeIds::NeedWitness, Verdict::Unchecked)
-            // If this disk is known to be older, those of the nodes that say so may be, too.
-            | (VnodeIds::NeedWitness, Verdict::Unwitnessed | Verdict::OlderDisk) => VnodeIds::Suspect,
+            | (VnodeIds::NeedWitness, Verdict::Unwitnessed) => VnodeIds::Suspect,
             (ids, _) => ids,
         };
     }
@@ -111,7 +113,11 @@ pub(crate) fn begin(
     replica.set_vouches(!is_in_doubt);
     let switch = Switch {
         replica: replica.clone(),
-        reasons: Arc::new(Mutex::new(Reasons { is_in_doubt, ids })),
+        reasons: Arc::new(Mutex::new(Reasons {
+            is_in_doubt,
+            ids,
+            has_served: !is_in_doubt,
+        })),
     };
     let vouches = Arc::new(Watched::new(!is_in_doubt));
     let (sender, verdicts) = mpsc::channel(WAITING);
@@ -122,8 +128,16 @@ pub(crate) fn begin(
 impl Switch {
     /// Acts on verdicts for as long as there may be any. `vouches` becomes true once the node vouches for its disk.
     async fn run(self, mut verdicts: mpsc::Receiver<Verdict>, vouches: Arc<Watched<bool>>) {
-        while let Some(verdict) = verdicts.recv().await {
-            if let Err(error) = self.act(verdict).await {
+        loop {
+            let acted = tokio::select! {
+                biased; // a verdict may rest on the same answer that has shown the loss
+                () = self.replica.finds_loss() => self.make_up_for_loss().await,
+                verdict = verdicts.recv() => match verdict {
+                    Some(verdict) => self.act(verdict).await,
+                    None => return,
+                },
+            };
+            if let Err(error) = acted {
                 // The verdict must be on disk, or the next start would not know of it.
                 let reason = format!("this node can't note what the others know of it: {error}");
                 self.replica.end_for(&error, &reason);
@@ -143,34 +157,41 @@ impl Switch {
                  serves nothing until it is added to the ring again"
             ),
             Verdict::Sole => replica.set_sole(true),
-            Verdict::OlderDisk if mistake::is_made(Mistake::OlderDiskServes) => {
-                self.change(|reasons| reasons.is_in_doubt = false);
-            }
-            Verdict::OlderDisk => {
-                tracing::error!(
-                    "this disk is an older copy of this node's: its replicas get new ids and are repaired from the others"
-                );
-                replica.doubt_disk().await?;
-                // Or a node that remembers only the lost run would put the mended disk in doubt again at the next start.
-                replica.settle_earlier_runs().await?;
-                self.settle_ids().await?;
-                self.change(|reasons| reasons.is_in_doubt = false);
-            }
-            // This comes after the notes about an older disk: once the generation is raised, the next start would not
-            // hear of the older disk again.
-            Verdict::Outbids(generation) => {
-                tracing::warn!(
-                    generation,
-                    "other nodes remember a run of this node whose data this disk may lack: it raises its restart count"
-                );
-                replica.raise_generation(generation).await?;
-            }
+            Verdict::Outbids(generation) => replica.raise_generation(generation).await?,
             Verdict::Twin if mistake::is_made(Mistake::TwinStays) => {}
             Verdict::Twin => replica.end(
                 "another process runs as this node, with a copy of its data directory, and was there first: one \
                  directory is one node; give this one an empty directory to make it a node of its own",
             ),
         }
+        Ok(())
+    }
+
+    /// Acts on another node's evidence of writes that this disk lacks.
+    async fn make_up_for_loss(&self) -> Result<(), ReplicaError> {
+        if !self.replica.is_older() {
+            return self.replica.make_up_for_loss().await;
+        }
+        tracing::error!(
+            "this disk is an older copy of this node's: its replicas get new ids and are repaired from the others"
+        );
+        if self.reasons.lock().has_served {
+            self.replica.count_older_disk_served();
+            tracing::error!(
+                "this node has answered from that disk while the nodes that knew better were away: since its start, \
+                 reads may have missed acknowledged writes, and locks may have been granted twice"
+            );
+        }
+        // The disks of the nodes that say so may be older ones, too.
+        self.change(|reasons| {
+            if reasons.ids == VnodeIds::NeedWitness {
+                reasons.ids = VnodeIds::Suspect;
+            }
+        });
+        self.replica.make_up_for_loss().await?;
+        self.settle_ids().await?;
+        // Vnodes in doubt answer nothing until they are filled, whatever the remaining nodes know.
+        self.change(|reasons| reasons.is_in_doubt = false);
         Ok(())
     }
 
@@ -205,16 +226,19 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_older_disk_notes_that_the_loss_of_earlier_runs_is_dealt_with() {
+    async fn a_new_database_names_positions_above_those_of_the_lost_one() {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let (options, mut registry) = (ReplicaOptions::default(), Registry::default());
         let (store, randomness) = (Store::in_memory(), Arc::new(SystemRandomness));
         let replica = Replica::start(&options, store, &clock, randomness, &mut registry).unwrap();
         let (verdicts, _, acting) = begin(&replica, None);
-        verdicts.take(Verdict::OlderDisk);
+        let mut later = replica.log_position().unwrap();
+        later.run += 1 << 50;
+        replica.check_log(later);
+        assert!(replica.log_position().is_none() && !replica.is_older());
         drop(verdicts);
         acting.await;
-        assert_eq!(replica.settled_generation(), replica.generation());
+        assert!(replica.log_position() > Some(later));
     }
 
     /// Damages the tables of a database, and writes more until a compaction has met that and stops all writes.
@@ -262,7 +286,11 @@ mod tests {
 
     fn after(ids: VnodeIds, verdicts: &[Verdict]) -> (bool, VnodeIds) {
         let is_in_doubt = true;
-        let mut reasons = Reasons { is_in_doubt, ids };
+        let mut reasons = Reasons {
+            is_in_doubt,
+            ids,
+            has_served: false,
+        };
         for verdict in verdicts {
             reasons.take(*verdict);
         }

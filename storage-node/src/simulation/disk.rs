@@ -516,6 +516,10 @@ impl Engine for SimEngine {
         self.disk.0.medium.lock().live.sequence()
     }
 
+    fn durable(&self) -> u64 {
+        self.disk.0.medium.lock().durable.sequence()
+    }
+
     fn estimates(&self) -> EngineEstimates {
         self.disk.0.medium.lock().live.estimates()
     }

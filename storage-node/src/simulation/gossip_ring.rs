@@ -461,9 +461,17 @@ impl GossipRing {
             let from = wire::node(id_of(1));
             let rumors = wire::rumors(rumors);
             let gossip = pb::request::Body::Gossip(pb::Gossip { from, rumors });
+            let position = pb::LogPosition {
+                run: u64::MAX,
+                written: 1 << 40,
+            };
             let request = pb::Request {
                 session: String::new(),
                 id: 1 << 20,
+                logs: Some(pb::LogPositions {
+                    sender: Some(position),
+                    receiver: Some(position),
+                }),
                 epoch: 100,
                 deadline_ms: 500,
                 body: Some(gossip),

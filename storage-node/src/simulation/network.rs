@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_causality::HlcStamp;
-use annulus_cluster::peer::{Call, PeerCallError, Reachability, Transport, outbox};
+use annulus_cluster::peer::{Call, PeerCallError, Reachability, Replied, Transport, outbox};
 use annulus_cluster::responder::Responder;
 use annulus_proto::peer::v1::{Hint, HintOutcome, KeyRef, Reply, Request, reply, request};
 use annulus_replica::watched::Watched;
@@ -323,7 +323,7 @@ impl Network {
         to: NodeId,
         call: Call,
         deadline: Instant,
-    ) -> Result<reply::Body, PeerCallError> {
+    ) -> Result<Replied, PeerCallError> {
         let lost = PeerCallError::Lost;
         self.not_stalled(from).await;
         if !self.is_running(from, run) {
@@ -347,13 +347,7 @@ impl Network {
             request::Body::Write(_) | request::Body::Propose(_)
         );
         let may_come_twice = !is_update(&call.body);
-        let request = Request {
-            id: 1,
-            epoch: call.epoch.0,
-            session: call.session_text(),
-            deadline_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
-            body: Some(call.body),
-        };
+        let request = call.into_request(1, left);
         let bytes = Bytes::from(request.encode_to_vec());
         let twice = match self.way(from, to) {
             Way::Lossy(per_mille) => self.chance.hits(per_mille) && may_come_twice,
@@ -375,7 +369,7 @@ impl Network {
             .map_err(|_| lost("the deadline passed"))?
             .map_err(|_| lost("the connection broke"))?;
         let reply = Reply::decode(bytes).map_err(|_| lost("the reply is no reply"))?;
-        reply.body.ok_or_else(|| lost("the reply is empty"))
+        reply.try_into()
     }
 
     /// Delivers a request and returns its answer to the caller.
@@ -433,7 +427,7 @@ impl Network {
         let asked_under = annulus_ring::RingEpoch(request.epoch);
         let asked = request.clone();
         let handed_over = HandedOver::of(&request, &arrival.door);
-        let mut reply = arrival.door.respond(request).await;
+        let mut reply = arrival.door.respond(from, request).await;
         self.report_hints(to, handed_over, &reply, &arrival.door);
         if !self.is_running(to, arrival.run) {
             return None;
@@ -574,7 +568,7 @@ impl Transport for SimTransport {
         to: NodeId,
         call: Call,
         deadline: Instant,
-    ) -> BoxFuture<'static, Result<reply::Body, PeerCallError>> {
+    ) -> BoxFuture<'static, Result<Replied, PeerCallError>> {
         let network = self.network.clone();
         let (node, run) = (self.node, self.run);
         Box::pin(async move {

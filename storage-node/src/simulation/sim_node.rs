@@ -218,7 +218,7 @@ impl SimNode {
         });
         let tasks = Tasks::default();
         let parts = NodeParts {
-            peers: Peers::new(transport, placement.clone(), clock.clone()),
+            peers: Peers::new(transport, placement.clone(), replica.clone(), clock.clone()),
             hints: self.load_hints(&replica, &tasks.requests)?,
             placement,
             keyspaces: self.keyspaces.clone(),

@@ -48,6 +48,7 @@ mod channels;
 mod delete_target;
 mod each_quorum;
 mod ends;
+mod first_try;
 mod forwarding;
 mod from_sites;
 mod gathering;

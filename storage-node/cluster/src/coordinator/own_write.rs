@@ -19,7 +19,6 @@ use super::delete_target::DeleteTarget;
 use super::get::{Read, context_not_reached};
 use super::owners::{are_up, too_few};
 use super::replicate::Replication;
-use super::write::first_try_forgotten;
 use super::{Coordinator, RoundError};
 use crate::peer::{Quorum, QuorumWrite, Reachability, Written};
 
@@ -37,7 +36,7 @@ impl Coordinator {
         let sloppy = write.sloppy.then_some(write);
         self.check_enough_reachable(placement, address, write.write_quorum, sloppy, deadline)
             .await?;
-        let mut write = write.clone();
+        let (mut write, mut existed) = (write.clone(), write.value.is_none());
         if address.keyspace().is_cache() {
             // Other owners of a cache may still hold what this copy has dropped. So a delete is written whatever is
             // found here, and the write does not wait for what its client has seen, which may never come back.
@@ -45,6 +44,9 @@ impl Coordinator {
         } else if write.value.is_none() {
             let target = self.find_deletable(placement, address, &write, deadline);
             match Box::pin(target).await? {
+                DeleteTarget::Nothing { clock } if may_have_another_try(&write) => {
+                    (write.context, existed) = (clock, false);
+                }
                 DeleteTarget::Nothing { clock } => {
                     return Ok(Written {
                         clock,
@@ -54,8 +56,7 @@ impl Coordinator {
                 DeleteTarget::Something { context } => write.context = context,
             }
         }
-        // A delete only gets here if there was something to delete.
-        let (write_quorum, existed) = (write.write_quorum, write.value.is_none());
+        let write_quorum = write.write_quorum;
         let job = Replication {
             placement: placement.clone(),
             address: address.clone(),
@@ -103,10 +104,7 @@ impl Coordinator {
             }
             first => first,
         };
-        minted.map_err(|error| match error {
-            ReplicaError::NotMinted(MintError::FirstTryForgotten) => first_try_forgotten().into(),
-            error => RoundError::of_change(error, &job.placement),
-        })
+        minted.map_err(|error| RoundError::of_change(error, &job.placement))
     }
 
     /// Reads a state that covers the write's context, and merges it into this node's copy.
@@ -244,6 +242,14 @@ impl Coordinator {
         );
         Err(RequestError::rejected(ErrorCode::StaleEpoch, message))
     }
+}
+
+/// Whether a delete without a context may have an earlier try that is still on its way. That one would remove what is
+/// written after this one has ended, unless it finds a tombstone with its id.
+fn may_have_another_try(delete: &QuorumWrite) -> bool {
+    delete.context.is_empty()
+        && (delete.is_retry || !delete.request_id.is_dated())
+        && !mistake::is_made(Mistake::RetriedDeleteLeavesNothing)
 }
 
 /// Waits until the deadline for the result of a write that runs in a background task.

@@ -205,6 +205,30 @@ impl Coordinator {
         read.map_err(|error| RoundError::of_own(error, placement))
     }
 
+    /// Waits until another owner knows that this node's log holds what it has synced. Before that, the own copy must not
+    /// count beside another one: if the disk went back, nobody could tell.
+    pub(super) async fn witness_own_copy(
+        &self,
+        placement: &Placement,
+        address: &KeyAddress,
+        deadline: Instant,
+    ) -> Result<(), RoundError> {
+        let owners = placement.write_sets(address.partition());
+        let others = owners.targets().filter(|it| !self.is_self(placement, *it));
+        let mut others: Vec<_> = others.collect();
+        if others.is_empty() || mistake::is_made(Mistake::OwnCopyUnwitnessed) {
+            return Ok(());
+        }
+        others.retain(|owner| !self.is_down(placement, *owner));
+        let mut others: Vec<_> = others.iter().map(|it| placement.node(*it).id).collect();
+        others.sort_by_cached_key(|node| self.0.peers.usual_latency(*node));
+        if self.0.peers.find_witness(&others, deadline).await {
+            return Ok(());
+        }
+        let message = "this node has the write, but no other owner answers it";
+        Err(RequestError::unknown(ErrorCode::Unavailable, message).into())
+    }
+
     /// Merges a state into an owner's copy. Once this succeeds, the owner holds the state as durably as the keyspace
     /// asks for.
     pub(super) async fn merge_into(

@@ -186,11 +186,20 @@ impl Coordinator {
         self.0.tasks.spawn(async move {
             let mut merges: FuturesUnordered<_> = targets
                 .into_iter()
-                .map(|owner| {
-                    let reason = MergeReason::ReadRepair;
-                    let merged = coordinator
-                        .merge_into(&placement, owner, &address, &state, reason, deadline);
-                    async move { (owner, merged.await) }
+                .map(async |owner| {
+                    let (coordinator, reason) = (&coordinator, MergeReason::ReadRepair);
+                    let mut merged = coordinator
+                        .merge_into(&placement, owner, &address, &state, reason, deadline)
+                        .await;
+                    if merged.is_ok()
+                        && !sender.is_closed()
+                        && coordinator.is_self(&placement, owner)
+                    {
+                        merged = coordinator
+                            .witness_own_copy(&placement, &address, deadline)
+                            .await;
+                    }
+                    (owner, merged)
                 })
                 .collect();
             while let Some(result) = merges.next().await {

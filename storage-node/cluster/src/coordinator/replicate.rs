@@ -229,17 +229,21 @@ impl Coordinator {
     ) -> Result<(), RoundError> {
         let placement = &job.placement;
         let given = async {
-            if let Some(durable) = durable {
-                return durable
-                    .await
-                    .map_err(|error| RoundError::of_own(error, placement));
-            }
-            if self.is_down(placement, owner) {
-                return Err(passed_over(placement, owner));
-            }
             let (address, reason) = (&job.address, MergeReason::Write);
-            self.merge_into(placement, owner, address, state, reason, deadline)
-                .await
+            if let Some(durable) = durable {
+                let synced = durable.await;
+                synced.map_err(|error| RoundError::of_own(error, placement))?;
+            } else if self.is_down(placement, owner) {
+                return Err(passed_over(placement, owner));
+            } else {
+                self.merge_into(placement, owner, address, state, reason, deadline)
+                    .await?;
+            }
+            let counts_beside_another = job.write_quorum.count > 1 && !job.sloppy;
+            if counts_beside_another && self.is_self(placement, owner) {
+                Box::pin(self.witness_own_copy(placement, address, deadline)).await?;
+            }
+            Ok(())
         };
         timeout_at(deadline, given).await.unwrap_or_else(|_| {
             let message = "an owner did not confirm the write in time";

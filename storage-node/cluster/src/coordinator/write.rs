@@ -1,24 +1,22 @@
 //! Writes and deletes of clients: an owner of the key is asked to make them.
 //!
 //! Invariant: a retry is never made if the key may have forgotten its first try. Each write is dated when it arrives, or
-//! by its client's `tried_ms`. Before a retry, the client's or this node's own after a lost answer, a quorum is asked for
+//! by [its first try](super::first_try). Before a retry, the client's or this node's own after a lost answer, a quorum is asked for
 //! the first try; the owner that mints looks once more, in the committer's turn.
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use annulus_causality::{
-    Dot, HlcStamp, KeyState, MAX_SKEW_MS, MintError, RequestId, VersionVector,
-};
+use annulus_causality::{Dot, HlcStamp, KeyState, MAX_SKEW_MS, RequestId, VersionVector};
 use annulus_proto::model::phrases::OF_CONDITION;
 use annulus_proto::model::{Condition, Consistency, ErrorCode, Key, RequestError};
-use annulus_replica::clock::milliseconds;
 use annulus_replica::keyspace::{ConflictPolicy, Keyspace};
 use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::{KeyAddress, version_at, version_of};
 use annulus_ring::Placement;
 use tokio::time::Instant;
 
+use super::first_try::first_try_forgotten;
 use super::forwarding::Forwardable;
 use super::hot_keys::Use;
 use super::request::{Get, WriteRequest};
@@ -67,7 +65,7 @@ impl Coordinator {
         }
         check_unconditional(keyspace, request.condition.as_ref())?;
         // The first try is dated before anything is waited for: `tried_for` ends at the request's arrival.
-        let first_tried_ms = self.first_tried_ms(&request)?;
+        let first_tried_ms = self.first_tried_ms(&request).await?;
         let mut first_try = None;
         if let Some((id, since_ms)) = request.request_id.zip(first_tried_ms) {
             first_try = Box::pin(self.first_try_of(&request, id, since_ms)).await?;
@@ -119,16 +117,6 @@ impl Coordinator {
         }
         self.serve_forwarded(&write, (&keyspace, &write.key), deadline)
             .await
-    }
-
-    /// Returns the wall time at which a client's retry was first tried; `None` if it is no retry, or does not say.
-    fn first_tried_ms(&self, request: &WriteRequest) -> Result<Option<u64>, RequestError> {
-        let Some(tried_for) = request.request_id.and(request.tried_for) else {
-            return Ok(None);
-        };
-        let known = self.0.clock.known_ms();
-        let now_ms = known.map_err(|doubt| doubt.reject("when the first try began"))?;
-        Ok(Some(now_ms.saturating_sub(milliseconds(tried_for))))
     }
 
     /// Returns the event of the first try of a client's retry, if there is one. That try began at `since_ms`.
@@ -209,13 +197,9 @@ impl Coordinator {
         }))
     }
 
-    /// Draws a random request id. Its client is never 0, which means "no client" in messages between nodes.
+    /// Draws a random request id. This node dates its own retries.
     pub(super) fn draw_request_id(&self) -> RequestId {
-        let randomness = &self.0.randomness;
-        RequestId {
-            client: randomness.u64() | 1,
-            sequence: randomness.u64(),
-        }
+        RequestId::dated(self.0.randomness.u64(), self.0.randomness.u64())
     }
 }
 
@@ -232,14 +216,6 @@ fn find_first_try(
         return Err(first_try_forgotten());
     }
     Ok(state.known_request(id))
-}
-
-/// Returns the error of a retry whose first try the key may have forgotten.
-pub(super) fn first_try_forgotten() -> RequestError {
-    RequestError::unknown(
-        ErrorCode::Conflict,
-        MintError::FirstTryForgotten.to_string(),
-    )
 }
 
 /// Whether a retry was answered with a stamp from before its first try began.

@@ -19,7 +19,6 @@ use annulus_replica::keyspace::Keyspaces;
 use annulus_replica::metrics::gauged;
 use annulus_replica::versions;
 use annulus_ring::{NodeId, RingEpoch};
-use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -52,8 +51,6 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct OwnState {
     /// This node's restart count.
     pub generation: u64,
-    /// The first restart count whose log this node's disk continues; 0: it continues the logs of all runs.
-    pub settled_generation: u64,
     /// Returns the number of clients' requests in flight.
     pub requests_in_flight: Box<dyn Fn() -> u32 + Send + Sync>,
     /// Returns the state of the disk.
@@ -62,18 +59,8 @@ pub struct OwnState {
     pub hint_backlog_bytes: Box<dyn Fn() -> u64 + Send + Sync>,
     /// The keyspaces of this node. Gossip tells the version of their document.
     pub keyspaces: Arc<Keyspaces>,
-    /// Returns whether this node vouches for its disk. Until it does, other nodes are not told how far the log is
-    /// written.
-    pub vouches: Box<dyn Fn() -> bool + Send + Sync>,
-    /// Returns the number of the last change that is durable in the log; 0: not known.
-    pub written: Box<dyn Fn() -> u64 + Send + Sync>,
     /// Called with each verdict that follows from what other nodes know about this node.
     pub recognised: Box<dyn Fn(Verdict) + Send + Sync>,
-    /// Record of the other nodes' runs from before this node's restart; empty: nothing is known.
-    pub remembered: Bytes,
-    /// Writes that record to disk for the next start. If it gets lost, older disks are harder to detect, and nothing
-    /// else.
-    pub remember: Box<dyn Fn(Bytes) -> BoxFuture<'static, ()> + Send + Sync>,
 }
 
 impl fmt::Debug for OwnState {
@@ -134,9 +121,7 @@ impl Membership {
         let id = parts.placement.node();
         let seed = parts.randomness.u64();
         let facts = read_facts(&parts);
-        let mut gossip = Gossip::new(id, facts, parts.options.clone(), seed);
-        gossip.remember(&parts.own.remembered);
-        gossip.settled(parts.own.settled_generation);
+        let gossip = Gossip::new(id, facts, parts.options.clone(), seed);
         if parts.own.generation > 1 {
             parts.view.absence().ended(parts.clock.now());
         }
@@ -245,12 +230,13 @@ impl Membership {
 
     /// Tells some other nodes that this node stops on purpose. Ends soon, whether they receive it or not.
     pub async fn leave(&self) {
-        let facts = self.to_say();
+        let facts = self.own_facts();
         let actions = self.0.gossip.lock().leave(facts);
         let told = actions
             .into_iter()
             .map(|action| self.clone().perform(action));
         futures::future::join_all(told).await;
+        self.0.parts.peers.witness().store().await;
     }
 
     /// Returns what this node believes of each other node, and why; for people.
@@ -290,7 +276,7 @@ impl Membership {
         read_facts(&self.0.parts)
     }
 
-    /// Returns whether it is certain that this node's disk is no older copy.
+    /// Returns whether all other nodes have said what they know of this node's disk.
     #[cfg(feature = "simulation")]
     pub fn is_judged(&self) -> bool {
         self.0.gossip.lock().is_judged()
@@ -306,25 +292,14 @@ impl Membership {
         parts.clock.now().saturating_duration_since(self.0.began)
     }
 
-    /// Returns the facts that this node sends to others. Leaves out how far its log is written until it vouches for its
-    /// disk.
-    fn to_say(&self) -> NodeFacts {
-        let mut facts = read_facts(&self.0.parts);
-        if !(self.0.parts.own.vouches)() {
-            facts.written = 0;
-        }
-        facts
-    }
-
     fn tick(&self) {
-        let facts = self.to_say();
+        let facts = self.own_facts();
         self.with(|gossip, now| ((), gossip.tick(now, facts)));
         let now = self.now();
-        let mut gossip = self.0.gossip.lock();
-        if let Some(record) = gossip.take_memory(now) {
-            let parts = &self.0.parts;
-            parts.tasks.spawn((parts.own.remember)(record));
-        }
+        let peers = self.0.parts.peers.clone();
+        let stored = async move { peers.witness().store().await };
+        self.0.parts.tasks.spawn(stored);
+        let gossip = self.0.gossip.lock();
         let sightings = gossip.sightings(now);
         let mends = |seen: &&Sighting| seen.facts.is_some_and(|it| it.disk == DiskState::Damaged);
         let mending = sightings.iter().filter(mends).map(|seen| seen.node);
@@ -530,8 +505,6 @@ fn read_facts(parts: &MembershipParts) -> NodeFacts {
         hint_backlog_bytes: (parts.own.hint_backlog_bytes)(),
         epoch: placement.as_ref().map_or(RingEpoch(0), |held| held.epoch()),
         fingerprint: placement.map_or(0, |held| held.fingerprint()),
-        written: (parts.own.written)().max(1), // 0 is for runs that are not sure of their disk
-        written_in: 0,
         version: ProgramVersion::new(own.program),
         speaks: own.peer,
         reads_placements: own.placements,

@@ -78,10 +78,6 @@ pub struct NodeFacts {
     pub epoch: RingEpoch,
     /// Fingerprint of that placement.
     pub fingerprint: u64,
-    /// Number of the last change that is durable on its disk; 0: not known.
-    pub written: u64,
-    /// Restart count of the run that reported `written`, if that was an earlier one; 0: this run.
-    pub written_in: u64,
     /// Version of the node's program.
     pub version: ProgramVersion,
     /// Latest version of the protocol between nodes that it speaks; 0: the first version.

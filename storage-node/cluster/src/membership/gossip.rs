@@ -25,7 +25,6 @@ mod talking;
 use std::time::Duration;
 
 use annulus_ring::NodeId;
-use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -36,10 +35,10 @@ use super::options::GossipOptions;
 pub use super::probes::ProbeId;
 use super::probes::{Outcome, Probes};
 use super::recognition::{Recognition, Verdict};
-use super::remembered::{self, Memory};
 use super::rumor::{Accuser, Accusers, MemberState, Rumor};
 use super::spreading::Spreading;
 use super::suspicion::SuspicionTimes;
+use super::twins::Twins;
 use super::view::Liveness;
 
 /// Something that the driver has to do for the gossip protocol.
@@ -133,7 +132,7 @@ pub struct Gossip {
     alone: bool,
     leaving: bool,
     recognition: Recognition,
-    memory: Memory,
+    twins: Twins,
     notices: Vec<Notice>,
 }
 
@@ -142,19 +141,13 @@ pub struct Gossip {
 const AWAY_AFTER: Duration = Duration::from_secs(30);
 
 impl Gossip {
-    /// Creates the state of a node that starts. Its first facts tell its restart count, and what its disk holds at the
-    /// start.
+    /// Creates the state of a node that starts. Its first facts tell its restart count.
     pub fn new(id: NodeId, facts: NodeFacts, options: GossipOptions, seed: u64) -> Self {
-        let recognition = Recognition::new(facts.generation, facts.written);
         let own = MemberState {
             generation: facts.generation,
             run: u32::try_from(seed >> 32).unwrap_or(0).max(1), // 0 stands for none
             heartbeat: 1,
-            // See `Gossip::without_guesses`.
-            facts: NodeFacts {
-                written: 0,
-                ..facts
-            },
+            facts,
             ..MemberState::default()
         };
         let times = SuspicionTimes::new(1, options.down_after, options.longest_factor);
@@ -177,31 +170,16 @@ impl Gossip {
             last_heard: Duration::ZERO,
             alone: false,
             leaving: false,
-            recognition,
-            memory: Memory::default(),
+            recognition: Recognition::new(facts.generation <= 1),
+            twins: Twins::new(facts.generation <= 1),
             notices: Vec::new(),
         }
     }
 
-    /// Takes in what this node knew about others before its restart: a record from [`Gossip::take_memory`].
-    pub fn remember(&mut self, record: &[u8]) {
-        self.members.remember(remembered::decode(record));
-    }
-
-    /// Sets the first restart count whose log this node's disk continues.
-    pub fn settled(&mut self, generation: u64) {
-        self.recognition.settled(generation);
-    }
-
-    /// Returns whether it is certain that this node's disk is no older copy.
+    /// Returns whether all other nodes have said what they know of this node's disk.
     #[cfg(feature = "simulation")]
     pub(super) fn is_judged(&self) -> bool {
-        self.recognition.is_judged()
-    }
-
-    /// Returns the record that has to be written to disk now for this node's next start; `None`: nothing is due.
-    pub fn take_memory(&mut self, now: Duration) -> Option<Bytes> {
-        self.memory.due(self.members.to_remember(), now)
+        self.knows_members && self.members.silent().next().is_none()
     }
 
     /// Makes the nodes of a new placement the members.
@@ -242,19 +220,19 @@ impl Gossip {
         actions
     }
 
-    /// Checks whether this node may vouch for its disk although others have not said enough.
+    /// Checks whether this node may vouch for its disk, and whether it is the only process of its node.
     fn judge_itself(&mut self, now: Duration) {
         if !self.knows_members {
             // It can ask nobody yet. Others may hear of it already, but their silence says nothing about its disk.
-            self.recognition.begin(now);
+            self.twins.begin(now);
             self.last_heard = now;
             return;
         }
-        let is_only = self.members.len() == 0;
-        self.recognition.holds(self.own.facts.epoch);
-        let verdict = self.recognition.tick(self.alone || is_only, now);
-        let sole = self.recognition.waited(is_only, now);
-        let verdicts = verdict.into_iter().chain(sole);
+        let have_all_answered = self.members.silent().next().is_none();
+        let held = self.own.facts.epoch;
+        let verdict = (self.recognition).judge(held, have_all_answered, self.alone, now);
+        let is_sole = self.twins.waited(self.members.len() == 0, now);
+        let verdicts = verdict.into_iter().chain(is_sole.then_some(Verdict::Sole));
         self.notices.extend(verdicts.map(Notice::Recognised));
     }
 
@@ -286,7 +264,7 @@ impl Gossip {
 
     /// Returns whether this node vouches for its data only as long as it hears no other node.
     pub fn vouches_alone(&self) -> bool {
-        self.alone && !self.recognition.is_judged()
+        self.recognition.serves_alone()
     }
 
     /// Handles the answer to a message of this node.
@@ -300,8 +278,12 @@ impl Gossip {
         if self.probes.answered(probe) {
             self.health.better();
         }
+        let actions = self.hear(from, rumors, now);
         self.learn_of_itself(from, rumors, now);
-        self.hear(from, rumors, now)
+        if self.recognition.is_asking() {
+            self.judge_itself(now);
+        }
+        actions
     }
 
     /// Handles a message that was not answered in time: asks other nodes to try to reach the target.
@@ -347,11 +329,10 @@ impl Gossip {
         }
     }
 
-    /// Announces that this node stops on purpose, so that others need not detect it. Its next run is compared with the
-    /// facts that it reports here.
+    /// Announces that this node stops on purpose, so that others need not detect it.
     pub fn leave(&mut self, facts: NodeFacts) -> Vec<Action> {
         self.leaving = true;
-        self.own.facts = self.without_guesses(facts);
+        self.own.facts = facts;
         self.own.heartbeat += 1;
         self.own.standing.liveness = Liveness::Down;
         let mut actions = Vec::new();
@@ -558,7 +539,7 @@ mod tests {
         };
         let forgotten = [Verdict::Forgotten, Verdict::Sole].map(Notice::Recognised);
         assert_eq!(verdicts(0..100, 12), forgotten);
-        let taken_back = [Notice::Recognised(Verdict::Unchecked)];
+        let taken_back = [Notice::Recognised(Verdict::Unwitnessed)];
         assert_eq!(verdicts(100..102, 78), taken_back);
     }
 

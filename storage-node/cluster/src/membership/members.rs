@@ -6,16 +6,12 @@ use std::time::Duration;
 
 use annulus_ring::NodeId;
 
-use super::remembered::Remembered;
 use super::rumor::{Changed, MemberState, Rumor};
-use super::runs::{NEVER, Runs};
+use super::runs::Runs;
 use super::view::Liveness;
 
 /// Index of a member in the table. Invalid once the members change.
 pub(super) type Place = usize;
-
-/// Most nodes whose last run is remembered after they have left the ring. Those that left first are forgotten.
-const MOST_FORMER: usize = 64;
 
 /// One other member.
 #[derive(Debug, Clone)]
@@ -26,6 +22,8 @@ pub(super) struct Member {
     pub(super) suspect_since: Option<Duration>,
     /// When it last answered or asked this node; `None`: never.
     pub(super) heard: Option<Duration>,
+    /// Whether it has answered a message of this run, and so has said what it knows of this disk.
+    pub(super) has_answered: bool,
     runs: Runs,
 }
 
@@ -34,23 +32,9 @@ pub(super) struct Member {
 pub(super) struct Members {
     list: Vec<Member>,
     suspects: usize,
-    /// Last runs of nodes that are no members now, in the order in which they left. One of them may join again with
-    /// another database, and must then be told which restart count to outbid.
-    remembered: Vec<Remembered>,
 }
 
 impl Members {
-    /// Stores what was known about other nodes before this node's restart. It is used when they become members.
-    pub(super) fn remember(&mut self, remembered: Vec<Remembered>) {
-        self.remembered = remembered;
-    }
-
-    /// Returns what this node should still know after its next restart: former members, and then the present ones.
-    pub(super) fn to_remember(&self) -> Vec<Remembered> {
-        let present = self.list.iter().filter_map(Member::last_run);
-        self.remembered.iter().copied().chain(present).collect()
-    }
-
     /// Replaces the members. What is known about those that stay is kept.
     pub(super) fn set(&mut self, mut ids: Vec<NodeId>) {
         ids.sort_unstable();
@@ -60,26 +44,18 @@ impl Members {
             let place = known.binary_search_by_key(&id, |member| member.id).ok()?;
             Some(known[place].clone())
         };
-        let fresh = |id| {
-            let mut runs = Runs::default();
-            let before = self.remembered.iter().filter(|run| run.node == id);
-            before.for_each(|run| runs.note(&run.told(), false, Duration::ZERO, NEVER));
-            Member {
-                id,
-                told: MemberState::default(),
-                suspect_since: None,
-                heard: None,
-                runs,
-            }
+        let fresh = |id| Member {
+            id,
+            told: MemberState::default(),
+            suspect_since: None,
+            heard: None,
+            has_answered: false,
+            runs: Runs::default(),
         };
         self.list = ids
             .iter()
             .map(|id| find(*id).unwrap_or_else(|| fresh(*id)))
             .collect();
-        let former = &mut self.remembered;
-        former.extend(known.iter().filter_map(Member::last_run));
-        former.retain(|run| ids.binary_search(&run.node).is_err());
-        former.drain(..former.len().saturating_sub(MOST_FORMER));
         self.suspects = self.iter().filter(|member| member.is_suspect()).count();
     }
 
@@ -123,6 +99,15 @@ impl Members {
 
     pub(super) fn heard(&mut self, place: Place, now: Duration) {
         self.list[place].heard = Some(now);
+    }
+
+    pub(super) fn answered(&mut self, place: Place) {
+        self.list[place].has_answered = true;
+    }
+
+    /// Returns the places of the members that have not answered this run.
+    pub(super) fn silent(&self) -> impl Iterator<Item = Place> + '_ {
+        (0..self.list.len()).filter(|place| !self.list[*place].has_answered)
     }
 
     /// Merges newer statements about a member. A suspicion lasts from the moment when it reaches this node.
@@ -173,10 +158,6 @@ impl Member {
         self.told.standing.liveness
     }
 
-    fn last_run(&self) -> Option<Remembered> {
-        Some(Remembered::of(self.id, self.runs.latest()?))
-    }
-
     fn is_suspect(&self) -> bool {
         self.liveness() == Liveness::Suspect
     }
@@ -214,20 +195,6 @@ mod tests {
         assert_eq!(members.get(0).suspect_since, Some(at(3)));
         assert_eq!(members.get(0).told.accusers.count(), 1);
         assert_eq!(members.suspects().count(), 1);
-    }
-
-    #[test]
-    fn only_the_nodes_that_left_last_are_remembered() {
-        let ids: Vec<_> = (1..=100).rev().map(Uuid::from_u128).map(NodeId).collect();
-        let mut members = Members::default();
-        let mut told = suspect(0, 1);
-        told.run = 7;
-        for id in &ids {
-            members.set(vec![*id]);
-            members.note_run(0, &told, true, (Duration::ZERO, NEVER));
-        }
-        let remembered: Vec<_> = members.to_remember().iter().map(|run| run.node).collect();
-        assert_eq!(remembered, ids[ids.len() - 1 - MOST_FORMER..]);
     }
 
     #[test]

@@ -8,8 +8,8 @@
 //! | [`facts`] | what a node reports about itself |
 //! | [`gossip`] | one node's side of the protocol (pure) |
 //! | [`rumor`] | what gossip says about a node, and how two such statements are merged (pure) |
-//! | [`runs`], [`recognition`] | detecting a second process of a node, and disks with older data (pure) |
-//! | [`remembered`] | what this node still knows about the runs of others after its own restart (pure) |
+//! | [`recognition`] | when a starting node has asked enough others about its disk (pure) |
+//! | [`runs`], [`twins`] | detecting a second process of a node (pure) |
 //! | [`members`], [`spreading`], [`probes`], [`suspicion`], [`local_health`] | the parts of the protocol (pure) |
 //! | [`options`] | settings |
 //! | [`driver`] | runs the protocol: timers, messages, updates of the view |
@@ -32,11 +32,11 @@ mod metrics;
 mod options;
 mod probes;
 mod recognition;
-mod remembered;
 mod rumor;
 mod runs;
 mod spreading;
 mod suspicion;
+mod twins;
 mod unreached;
 mod view;
 pub mod wire;

@@ -147,29 +147,6 @@ impl MemberState {
         (self.generation, self.run)
     }
 
-    /// Takes over from an earlier statement how far the node's disk is written, and which run reported that.
-    pub(super) fn take_written(&mut self, earlier: &Self) {
-        self.facts.written = earlier.facts.written;
-        self.facts.written_in = if earlier.run == self.run {
-            earlier.facts.written_in
-        } else {
-            earlier.written_in()
-        };
-    }
-
-    /// Returns whether this run was sure that its disk is no older copy: only then does it report how far that is written.
-    pub(super) fn was_sure_of_its_disk(&self) -> bool {
-        self.facts.written > 0 && self.written_in() == self.generation
-    }
-
-    /// Returns the restart count of the run that reported how far the node's disk is written.
-    pub(super) fn written_in(&self) -> u64 {
-        match self.facts.written_in {
-            0 => self.generation,
-            earlier => earlier,
-        }
-    }
-
     /// Returns whether the node can have reached this state from what is known of it. Counters only grow, so a single
     /// message must not drive them to their maximum: the node could never refute it.
     pub(super) fn may_follow(&self, known: &Self) -> bool {
@@ -236,7 +213,7 @@ mod tests {
                     // In one run, a heartbeat always belongs to the same facts.
                     facts: NodeFacts {
                         generation,
-                        written: run.into(),
+                        keyspaces: run.into(),
                         requests_in_flight: u32::try_from(heartbeat).unwrap(),
                         ..NodeFacts::default()
                     },

@@ -1,13 +1,8 @@
 //! Tracks which processes run as each other node, as far as this node hears them: pure.
 //!
-//! A node is identified by its disk, and only one process at a time should use it. A disk that was restored from an
-//! older copy, or copied to a second machine, breaks that, and the node itself can't detect it. So every node remembers
-//! the runs that spoke as each other node, and tells each run about the others ([`super::recognition`] decides what
-//! follows).
-//!
-//! A run whose disk may still turn out to be an older copy does not report how far that disk is written. Until it does,
-//! the value of the run before counts for it. Otherwise a run that ends too soon would hide what its disk lacks. The
-//! value keeps the restart count of the run that reported it: a disk that was made whole since lacks nothing of it.
+//! A node is identified by its disk, and only one process at a time should use it. A disk that was copied to a second
+//! machine breaks that, and the node itself can't detect it. So every node remembers the runs that spoke as each other
+//! node, and tells each run about the others ([`super::twins`] decides what follows).
 
 use std::time::Duration;
 
@@ -20,8 +15,7 @@ const KEPT: usize = 3;
 /// the first.
 const TOGETHER: Duration = Duration::from_secs(3);
 
-/// Stands for the silence of a run that never spoke to this node: it is known from others, or from before this node's
-/// restart.
+/// Stands for the silence of a run that never spoke to this node: it is known from others.
 pub(super) const NEVER: Duration = Duration::MAX;
 
 /// What a run is told about another run of the same node.
@@ -65,11 +59,7 @@ impl Runs {
         let place = place.unwrap_or_else(|| self.begin(*told, now));
         let held = &mut self.0[place];
         if (told.generation, told.heartbeat) >= (held.told.generation, held.told.heartbeat) {
-            let known = held.told;
             held.told = *told;
-            if told.facts.written == 0 {
-                held.told.take_written(&known);
-            }
         }
         if spoke {
             let is_back = held
@@ -84,14 +74,7 @@ impl Runs {
 
     /// Adds a run that was not known, and returns its position. If there is no room, the run that was silent for the
     /// longest time is removed, but never the latest one by number: its successor has to know what to outbid.
-    fn begin(&mut self, mut told: MemberState, since: Duration) -> usize {
-        // The first run on a database has nothing to do with what an earlier database held.
-        if told.facts.written == 0
-            && told.facts.generation > 1
-            && let Some(latest) = self.latest()
-        {
-            told.take_written(latest);
-        }
+    fn begin(&mut self, told: MemberState, since: Duration) -> usize {
         if self.0.len() == KEPT {
             let latest = self.0.iter().map(|held| held.told.order()).max();
             self.0.sort_by_key(|held| (held.last, held.told.order()));
@@ -126,12 +109,6 @@ impl Runs {
         };
         let silent = other.last.map_or(NEVER, |last| now.saturating_sub(last));
         Some((latest.told, Seen { silent, came_first }))
-    }
-
-    /// Returns the latest run by number.
-    pub(super) fn latest(&self) -> Option<&MemberState> {
-        let told = self.0.iter().map(|held| &held.told);
-        told.max_by_key(|told| told.order())
     }
 }
 
@@ -186,35 +163,6 @@ mod tests {
             latest.generation, 9,
             "it is no old news for who is not believed"
         );
-    }
-
-    #[test]
-    fn runs_that_end_before_they_vouch_for_their_disk_hide_nothing() {
-        let (mut runs, at) = (Runs::default(), Duration::from_secs);
-        let says = |generation: u64, run, written| {
-            let mut told = told(generation, run);
-            (told.facts.generation, told.facts.written) = (generation, written);
-            told
-        };
-        let known = |runs: &Runs, run| {
-            let (latest, _) = runs.other_than(run, at(30)).unwrap();
-            (latest.generation, latest.facts.written)
-        };
-        runs.note(&says(4, 40, 900), true, at(1), PATIENCE);
-        // The disk was restored, and the process ends again and again before it has heard an answer.
-        for generation in 5..=9 {
-            let run = u32::try_from(generation).unwrap();
-            runs.note(&says(generation, run, 0), true, at(generation), PATIENCE);
-            assert_eq!(known(&runs, run), (generation - 1, 900));
-        }
-        runs.note(&says(9, 9, 120), true, at(10), PATIENCE);
-        runs.note(&says(10, 10, 0), true, at(11), PATIENCE);
-        assert_eq!(known(&runs, 10), (9, 120), "it was made whole, and vouches");
-        let mut emptied = says(11, 11, 0);
-        emptied.facts.generation = 1;
-        runs.note(&emptied, true, at(12), PATIENCE);
-        runs.note(&says(12, 12, 0), true, at(13), PATIENCE);
-        assert_eq!(known(&runs, 12), (11, 0), "another database has begun");
     }
 
     #[test]

@@ -368,7 +368,7 @@ impl Link {
         for reply in frame.replies {
             #[cfg(debug_assertions)]
             versions::next::note_refusal(self.peer, &reply);
-            self.outbox.answered(reply.id, reply.body);
+            self.outbox.answered(reply);
         }
         Ok(())
     }
@@ -491,6 +491,7 @@ mod tests {
             let call = Call {
                 epoch: RingEpoch(1),
                 session: None,
+                logs: None,
                 body: request::Body::AskDisk(AskDisk {}),
             };
             outbox

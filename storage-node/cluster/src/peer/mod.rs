@@ -43,6 +43,7 @@ mod transport;
 pub mod tree_wire;
 pub mod types_calls;
 pub mod wire;
+mod witness;
 
 pub use cluster_name::ClusterName;
 pub use hint_calls::{DeliveredHint, Grant, HintReceipt};
@@ -55,4 +56,5 @@ pub use reclaiming::{MAX_TOMBSTONES, NamedTombstone};
 pub use tonic_transport::TonicTransport;
 pub use transport::Reachability;
 #[cfg(any(test, feature = "simulation"))]
-pub use transport::{Call, PeerCallError, Transport};
+pub use transport::{Call, PeerCallError, Replied, Transport};
+pub use witness::Witness;

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::task::{Context, Poll, Waker};
 
-use annulus_proto::peer::v1::{Request, RequestFrame, Sealed, Tombstone, reply, request};
+use annulus_proto::peer::v1::{Reply, Request, RequestFrame, Sealed, Tombstone, request};
 use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::watched::Watched;
 use parking_lot::Mutex;
@@ -21,8 +21,7 @@ use prost::Message as _;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::transport::{Call, PeerCallError, Reachability};
-use super::wire;
+use super::transport::{Call, PeerCallError, Reachability, Replied};
 
 /// Most requests that are queued and in flight to one peer.
 pub const MAX_CALLS: usize = 4096;
@@ -48,7 +47,7 @@ pub fn goes_first(body: &request::Body) -> bool {
     is_gossip && !mistake::is_made(Mistake::GossipWaits)
 }
 
-type Answer = Result<reply::Body, PeerCallError>;
+type Answer = Result<Replied, PeerCallError>;
 
 struct Queued {
     id: u64,
@@ -215,18 +214,15 @@ impl Outbox {
         }
     }
 
-    /// Passes an answer to the caller. It has no body if it is of a kind that only later versions know.
-    pub(super) fn answered(&self, id: u64, body: Option<reply::Body>) {
+    /// Passes a reply to its caller.
+    pub(super) fn answered(&self, reply: Reply) {
         let mut state = self.state.lock();
-        let Some(call) = state.in_flight.remove(&id) else {
+        let Some(call) = state.in_flight.remove(&reply.id) else {
             return; // the caller gave up
         };
         state.bytes -= call.bytes;
         drop(state);
-        let answer = body.ok_or(PeerCallError::Lost(
-            "its answer is not known to this version",
-        ));
-        let _ = call.sender.send(answer); // the caller may give up just now
+        let _ = call.sender.send(reply.try_into()); // the caller may give up just now
     }
 
     /// Returns whether the session could send a frame now that would still have room for more requests.
@@ -277,14 +273,7 @@ fn take_batch(state: &mut State, now: Instant) -> Vec<Request> {
             let _ = caller.sender.send(Err(late));
             continue;
         }
-        let left = wire::milliseconds(next.deadline - now);
-        requests.push(Request {
-            id: next.id,
-            epoch: call.epoch.0,
-            session: call.session_text(),
-            deadline_ms: u32::try_from(left).unwrap_or(u32::MAX),
-            body: Some(call.body),
-        });
+        requests.push(call.into_request(next.id, next.deadline - now));
         bytes += caller.bytes;
         state.in_flight.insert(next.id, caller);
     }
@@ -316,6 +305,7 @@ pub fn size_of(body: &request::Body) -> usize {
         request::Body::InstallPlacement(_)
         | request::Body::Read(_)
         | request::Body::Digest(_)
+        | request::Body::FindFirstTry(_)
         | request::Body::HintCredit(_)
         | request::Body::SloppyRoom(_)
         | request::Body::CountHints(_)

@@ -6,16 +6,24 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::task::noop_waker_ref;
 
+use annulus_proto::peer::v1::reply;
+
 use super::*;
 
 fn outbox() -> Outbox {
     Outbox::new()
 }
 
+fn reply_to(id: u64, body: Option<reply::Body>) -> Reply {
+    let logs = None;
+    Reply { id, logs, body }
+}
+
 fn small() -> Call {
     Call {
         epoch: RingEpoch(1),
         session: None,
+        logs: None,
         body: request::Body::Digest(ReadDigest { key: None }),
     }
 }
@@ -29,6 +37,7 @@ fn large(bytes: usize) -> Call {
     Call {
         epoch: RingEpoch(1),
         session: None,
+        logs: None,
         body: request::Body::Merge(merge),
     }
 }
@@ -139,9 +148,9 @@ fn what_waits_goes_with_the_next_session_and_late_answers_reach_nobody() {
     assert!(matches!(frame(&outbox, first), Poll::Ready(None)));
     outbox.open(second);
     assert_eq!(ids(&outbox, second), [waits.id]);
-    outbox.answered(left.id, digest());
+    outbox.answered(reply_to(left.id, digest()));
     assert!(matches!(outcome(left), Some(Err(PeerCallError::Lost(_)))));
-    outbox.answered(waits.id, digest());
+    outbox.answered(reply_to(waits.id, digest()));
     assert!(matches!(outcome(waits), Some(Ok(_))));
 }
 
@@ -152,7 +161,7 @@ fn an_answer_that_only_later_versions_know_is_not_waited_for() {
     outbox.open(session);
     let asked = outbox.enqueue(small(), soon()).unwrap();
     ids(&outbox, session);
-    outbox.answered(asked.id, None);
+    outbox.answered(reply_to(asked.id, None));
     assert!(matches!(outcome(asked), Some(Err(PeerCallError::Lost(_)))));
     assert_eq!(outbox.state.lock().bytes, 0);
 }

@@ -11,31 +11,34 @@ mod channel_calls;
 mod keyspace_calls;
 mod membership_calls;
 mod tree;
+mod witness_calls;
 
 use std::collections::HashMap;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_causality::{Ancestry, KeyState};
-use annulus_proto::model::{KeyspaceName, RequestError, TimeToLive};
+use annulus_causality::{Ancestry, KeyState, RequestId};
+use annulus_proto::model::{ErrorCode, KeyspaceName, RequestError, TimeToLive};
 use annulus_proto::peer::v1::{
-    AskDisk, InstallPlacement, Merge, MergeReason, PeerError, Read, ReadDigest, ReadDigests,
-    ScanStates, Write, reply, request,
+    AskDisk, FindFirstTry, InstallPlacement, LogPositions, Merge, MergeReason, PeerError, Read,
+    ReadDigest, ReadDigests, ScanStates, Write, reply, request,
 };
 use annulus_replica::clock::Clock;
 use annulus_replica::disk_meter::DiskReport;
-use annulus_replica::replica::{HeadsWanted, KeyAddress, StatesPage};
+use annulus_replica::replica::{FirstTry, HeadsWanted, KeyAddress, Replica, StatesPage};
 use annulus_ring::{MoveId, NodeId, PartitionId, Placement, RingEpoch};
 use bytes::Bytes;
+use futures::TryFutureExt as _;
 use parking_lot::Mutex;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::Instant;
 
 use super::latency::PeerLatencies;
 use super::quorum_write::{QuorumWrite, Written};
-use super::transport::{Call, PeerCallError, Reachability, Transport};
+use super::transport::{Call, PeerCallError, Reachability, Replied, Transport};
 use super::wire;
+use super::witness::Witness;
 use crate::placement::PlacementStore;
 
 /// Makes the function that takes the message out of a reply, if the reply is of this kind.
@@ -116,6 +119,7 @@ struct Inner {
     transport: Arc<dyn Transport>,
     placement: PlacementStore,
     clock: Arc<dyn Clock>,
+    witness: Witness,
     latencies: Mutex<PeerLatencies>,
     /// For each peer, when it was last sent a placement.
     handed_over: Mutex<HashMap<NodeId, Arc<AsyncMutex<Option<Instant>>>>>,
@@ -126,9 +130,11 @@ impl Peers {
     pub fn new(
         transport: Arc<dyn Transport>,
         placement: PlacementStore,
+        replica: Replica,
         clock: Arc<dyn Clock>,
     ) -> Self {
         let inner = Arc::new(Inner {
+            witness: Witness::new(replica, placement.clone()),
             transport,
             placement,
             clock,
@@ -178,6 +184,34 @@ impl Peers {
         self.inner.latencies.lock().p95(peer)
     }
 
+    /// Returns what this node and the others know of each other's logs.
+    pub fn witness(&self) -> &Witness {
+        &self.inner.witness
+    }
+
+    fn call(
+        &self,
+        to: NodeId,
+        call: Call,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<reply::Body, PeerCallError>> {
+        let logs = self.witness().for_request(to);
+        self.send(to, call, logs, deadline).map_ok(|it| it.body)
+    }
+
+    /// Sends a call with these log positions, and takes those of its reply.
+    fn send(
+        &self,
+        to: NodeId,
+        mut call: Call,
+        logs: LogPositions,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Replied, PeerCallError>> {
+        call.logs = Some(logs);
+        let replied = self.inner.transport.call(to, call, deadline);
+        replied.inspect_ok(move |replied| self.witness().hear(to, replied.logs))
+    }
+
     async fn ask_once(
         &self,
         to: NodeId,
@@ -200,7 +234,7 @@ impl Peers {
             asked_at: measured.then(|| self.inner.clock.now()),
             has_ended: false,
         };
-        let answer = self.inner.transport.call(to, call, deadline).await;
+        let answer = self.call(to, call, deadline).await;
         timing.has_ended = true;
         if matches!(answer, Err(PeerCallError::NotSent(_))) {
             timing.asked_at = None;
@@ -290,9 +324,10 @@ impl Peers {
         let call = Call {
             epoch: placement.epoch(),
             session: None,
+            logs: None,
             body: request::Body::InstallPlacement(message),
         };
-        match self.inner.transport.call(to, call, deadline).await {
+        match self.call(to, call, deadline).await {
             Ok(reply::Body::InstallPlacement(_)) => {
                 *last = Some(self.inner.clock.now());
                 true
@@ -406,6 +441,25 @@ impl Peer<'_> {
         })
     }
 
+    /// Asks an owner what it knows of a write's first try. One of an earlier version knows nothing.
+    pub async fn first_try(
+        self,
+        address: &KeyAddress,
+        id: RequestId,
+    ) -> Result<FirstTry, PeerFailure> {
+        let body = request::Body::FindFirstTry(FindFirstTry {
+            key: Some(wire::record_ref(address)),
+            request_client: id.client,
+            request_sequence: id.sequence,
+        });
+        match self.ask(body, reply_of!(FirstTry)).await {
+            Err(PeerFailure::Refused(error)) if error.code == ErrorCode::Unsupported => {
+                Ok(FirstTry::Unseen)
+            }
+            reply => reply.map(wire::read_first_try),
+        }
+    }
+
     /// Reads a page of the states that another owner holds of a partition. With `limit_bytes` = 0 it contains no states
     /// and only tells who the peer is.
     pub async fn states(self, question: ScanStates) -> Result<StatesPage, PeerFailure> {
@@ -442,10 +496,12 @@ impl Peer<'_> {
         kind: impl FnOnce(reply::Body) -> Option<R>,
     ) -> Result<R, PeerFailure> {
         let peers = self.peers;
+        peers.introduce(self.node, self.deadline).await?;
         let asked_at = peers.inner.clock.now();
         let call = Call {
             epoch: self.epoch,
             session: peers.session,
+            logs: None,
             body,
         };
         let held = match peers.ask_once(self.node, call.clone(), self.deadline).await {

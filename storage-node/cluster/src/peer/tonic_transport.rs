@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use annulus_proto::peer::v1::reply;
 use annulus_replica::clock::Clock;
 use annulus_replica::entropy::Randomness;
 use annulus_replica::watched::Watched;
@@ -19,7 +18,7 @@ use tokio_util::task::TaskTracker;
 use super::cluster_name::ClusterName;
 use super::link::{Link, OwnSide};
 use super::outbox::Outbox;
-use super::transport::{Call, PeerCallError, Reachability, Transport};
+use super::transport::{Call, PeerCallError, Reachability, Replied, Transport};
 use crate::net::Network;
 use crate::placement::PlacementStore;
 
@@ -165,7 +164,7 @@ impl Transport for TonicTransport {
         to: NodeId,
         call: Call,
         deadline: Instant,
-    ) -> BoxFuture<'static, Result<reply::Body, PeerCallError>> {
+    ) -> BoxFuture<'static, Result<Replied, PeerCallError>> {
         let ticket = match self.outbox(to) {
             Some(outbox) => outbox
                 .enqueue(call, deadline)

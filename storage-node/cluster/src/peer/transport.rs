@@ -1,11 +1,14 @@
 //! The trait that sends one request to one node.
 
 use std::fmt;
+use std::time::Duration;
 
-use annulus_proto::peer::v1::{reply, request};
+use annulus_proto::peer::v1::{LogPositions, Reply, Request, reply, request};
 use annulus_ring::{MoveId, NodeId, RingEpoch};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
+
+use super::wire;
 
 /// A request that is being sent.
 #[derive(Debug, Clone)]
@@ -14,14 +17,41 @@ pub struct Call {
     pub epoch: RingEpoch,
     /// The partition move that the request belongs to; `None`: it belongs to none.
     pub session: Option<MoveId>,
+    /// The log positions of caller and callee.
+    pub logs: Option<LogPositions>,
     /// The content of the request.
     pub body: request::Body,
 }
 
 impl Call {
-    /// Returns the move's id in the form in which requests carry it; empty: none.
-    pub fn session_text(&self) -> String {
-        self.session.map_or_else(String::new, |id| id.to_string())
+    /// Returns the message, for a caller that waits for this much longer.
+    pub fn into_request(self, id: u64, left: Duration) -> Request {
+        Request {
+            id,
+            epoch: self.epoch.0,
+            session: self.session.map_or_else(String::new, |id| id.to_string()),
+            deadline_ms: u32::try_from(wire::milliseconds(left)).unwrap_or(u32::MAX),
+            logs: self.logs,
+            body: Some(self.body),
+        }
+    }
+}
+
+/// The reply to a call.
+#[derive(Debug, Clone)]
+pub struct Replied {
+    /// The log positions of callee and caller.
+    pub logs: Option<LogPositions>,
+    /// The content of the reply.
+    pub body: reply::Body,
+}
+
+impl TryFrom<Reply> for Replied {
+    type Error = PeerCallError;
+
+    fn try_from(Reply { logs, body, .. }: Reply) -> Result<Self, PeerCallError> {
+        let unknown = PeerCallError::Lost("its answer is not known to this version");
+        body.map(|body| Self { logs, body }).ok_or(unknown)
     }
 }
 
@@ -32,6 +62,13 @@ pub enum PeerCallError {
     NotSent(&'static str),
     /// The request was sent: it may have been carried out.
     Lost(&'static str),
+}
+
+impl PeerCallError {
+    pub(super) fn why(self) -> &'static str {
+        let (Self::NotSent(why) | Self::Lost(why)) = self;
+        why
+    }
 }
 
 /// Whether a node can be reached, as far as is known.
@@ -53,7 +90,7 @@ pub trait Transport: fmt::Debug + Send + Sync + 'static {
         to: NodeId,
         call: Call,
         deadline: Instant,
-    ) -> BoxFuture<'static, Result<reply::Body, PeerCallError>>;
+    ) -> BoxFuture<'static, Result<Replied, PeerCallError>>;
 
     /// Returns whether the node can be reached as far as is known, without asking it.
     fn reachability(&self, node: NodeId) -> Reachability;

@@ -9,10 +9,12 @@ use annulus_causality::{
 use annulus_proto::model::{
     ErrorCode, FieldRefused, Key, KeyspaceName, Outcome, RequestError, TimeToLive,
 };
+use annulus_proto::peer::v1::FirstTryReply;
 use annulus_proto::peer::v1::{
     self as pb, ClockEntry, DiskReply, KeyRef, PeerError, ScanHeads, ScanStatesReply, StoredState,
 };
 use annulus_replica::disk_meter::{DiskPace, DiskReport, micros};
+use annulus_replica::replica::FirstTry;
 use annulus_replica::replica::{self, HeadsWanted, KeyAddress, StatesPage};
 use annulus_replica::storage::key_encoding::Member;
 use annulus_ring::PartitionId;
@@ -248,6 +250,26 @@ pub fn read_peer_error(error: PeerError) -> RequestError {
 /// Converts a duration to milliseconds, rounded up, so that the rest of a deadline never becomes 0.
 pub fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros().div_ceil(1000)).unwrap_or(u64::MAX)
+}
+
+/// Converts what an owner knows of a first try to its message.
+pub fn first_try(found: FirstTry) -> FirstTryReply {
+    FirstTryReply {
+        made_ms: if let FirstTry::At(ms) = found {
+            Some(ms)
+        } else {
+            None
+        },
+        forgotten: found == FirstTry::Forgotten,
+    }
+}
+
+pub(super) fn read_first_try(reply: FirstTryReply) -> FirstTry {
+    match reply.made_ms {
+        Some(ms) => FirstTry::At(ms),
+        None if reply.forgotten => FirstTry::Forgotten,
+        None => FirstTry::Unseen,
+    }
 }
 
 #[cfg(test)]

@@ -149,6 +149,7 @@ fn partition_of(body: &request::Body, placement: &Placement) -> Option<Partition
     match body {
         request::Body::Read(read) => of_key(&read.key),
         request::Body::Digest(read) => of_key(&read.key),
+        request::Body::FindFirstTry(asked) => of_key(&asked.key),
         request::Body::Merge(merge) => of_key(&merge.key),
         request::Body::Write(write) => of_key(&write.key),
         request::Body::KeepSloppy(kept) => of_key(&kept.key),

@@ -47,6 +47,7 @@ fn keyspace_of(body: &request::Body) -> Option<&str> {
     let key: Option<&KeyRef> = match body {
         request::Body::Read(read) => read.key.as_ref(),
         request::Body::Digest(read) => read.key.as_ref(),
+        request::Body::FindFirstTry(asked) => asked.key.as_ref(),
         request::Body::Merge(merge) => merge.key.as_ref(),
         request::Body::Write(write) => write.key.as_ref(),
         request::Body::KeepSloppy(kept) => kept.key.as_ref(),

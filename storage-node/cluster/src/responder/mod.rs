@@ -23,16 +23,16 @@ use std::time::Duration;
 use annulus_causality::{KeyState, RequestId};
 use annulus_proto::model::{ErrorCode, FieldRefused, Key, KeyspaceName, RequestError};
 use annulus_proto::peer::v1::{
-    DigestReply, DigestsReply, Gossip, InstallPlacement, InstallPlacementReply, KeyRef, Merge,
-    MergeReason, MergeReply, PeerError, Publish, PublishReply, Reach, ReachReply, Read,
-    ReadDigests, ReadReply, Reply, Request, Write, WriteReply, reply, request,
+    DigestReply, DigestsReply, FindFirstTry, Gossip, InstallPlacement, InstallPlacementReply,
+    KeyRef, Merge, MergeReason, MergeReply, PeerError, Publish, PublishReply, Reach, ReachReply,
+    Read, ReadDigests, ReadReply, Reply, Request, Write, WriteReply, reply, request,
 };
 use annulus_replica::clock::{Clock, milliseconds};
 use annulus_replica::keyspace::Keyspaces;
 use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::{KeyAddress, Merge as ReplicaMerge, Merged, Replica, ReplicaError};
 use annulus_replica::versions;
-use annulus_ring::{Placement, PlacementError, RingEpoch};
+use annulus_ring::{NodeId, Placement, PlacementError, RingEpoch};
 use futures::future::try_join_all;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
@@ -44,7 +44,7 @@ use crate::hints::Hints;
 use crate::membership::Membership;
 use crate::moves::MovePace;
 use crate::parts::NodeParts;
-use crate::peer::{Quorum, QuorumWrite, wire};
+use crate::peer::{Peers, Quorum, QuorumWrite, wire};
 use crate::placement::{InstallError, PlacementRefused, PlacementStore};
 use crate::slow_disk::DiskStanding;
 
@@ -66,6 +66,7 @@ struct Inner {
     /// Agreement on the document of keyspaces; `None`: the keyspaces never change.
     agreement: Option<Agreement>,
     replica: Replica,
+    peers: Peers,
     coordinator: Coordinator,
     hints: Hints,
     membership: Membership,
@@ -99,6 +100,7 @@ impl Responder {
             keyspaces: parts.keyspaces.clone(),
             agreement,
             replica: parts.replica.clone(),
+            peers: parts.peers.clone(),
             coordinator,
             hints: parts.hints.clone(),
             membership,
@@ -133,12 +135,13 @@ impl Responder {
     /// Answers one request, by its deadline at the latest.
     ///
     /// Its time runs from this call, not from the first poll: a stream polls nothing while it waits to send replies.
-    pub fn respond(&self, request: Request) -> impl Future<Output = Reply> {
+    pub fn respond(&self, from: NodeId, request: Request) -> impl Future<Output = Reply> {
         let deadline = self.0.clock.now() + Duration::from_millis(request.deadline_ms.into());
-        self.respond_by(request, deadline)
+        self.0.peers.witness().hear(from, request.logs);
+        self.respond_by(from, request, deadline)
     }
 
-    async fn respond_by(&self, request: Request, deadline: Instant) -> Reply {
+    async fn respond_by(&self, from: NodeId, request: Request, deadline: Instant) -> Reply {
         let epoch = RingEpoch(request.epoch);
         let answer = match request.body {
             Some(request::Body::InstallPlacement(install)) => Box::pin(self.install(install)).await,
@@ -167,6 +170,7 @@ impl Responder {
         let body = answer.unwrap_or_else(|error| reply::Body::Error(wire::peer_error(&error)));
         Reply {
             id: request.id,
+            logs: Some(self.0.peers.witness().for_reply(from)),
             body: Some(body),
         }
     }
@@ -192,6 +196,7 @@ impl Responder {
             Body::Digests(read) => Box::pin(admitted.digests(read)).await,
             Body::Merge(merge) => admitted.merge(merge).await,
             Body::Write(write) => Box::pin(admitted.write(write)).await,
+            Body::FindFirstTry(asked) => Box::pin(admitted.first_try(asked)).await,
             Body::HintCredit(asked) => Ok(admitted.hint_credit(asked)),
             Body::DeliverHints(hints) => Box::pin(admitted.deliver_hints(hints)).await,
             Body::SloppyRoom(asked) => Ok(admitted.sloppy_room(asked)),
@@ -363,6 +368,14 @@ impl Admitted<'_> {
             (Some(stamp), Ok(now_ms)) => Ok(stamp.check_behind(now_ms, age_ms)?),
             _ => Ok(()),
         }
+    }
+
+    async fn first_try(&self, asked: FindFirstTry) -> Answer {
+        let (client, sequence) = (asked.request_client, asked.request_sequence);
+        let (address, id) = (self.address(asked.key)?, RequestId { client, sequence });
+        let found = self.node.replica.first_try(&address, id);
+        let found = self.in_time(found).await??;
+        Ok(reply::Body::FirstTry(wire::first_try(found)))
     }
 
     fn forwarding_permit(&self) -> Result<SemaphorePermit<'_>, RequestError> {

@@ -373,6 +373,11 @@ impl CommitBatch {
         Durable { done, admitted }
     }
 
+    /// Returns the batch that has the next record of a keyspace, for changes that must be written with it.
+    pub(super) fn beside(&mut self, keyspace: &Keyspace) -> &mut Batch {
+        &mut self.log_for(keyspace).batch
+    }
+
     /// Returns the log write for the next record of a keyspace.
     fn log_for(&mut self, keyspace: &Keyspace) -> &mut LogWrite {
         let durability = self.durability(keyspace);

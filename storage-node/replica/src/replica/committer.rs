@@ -23,6 +23,7 @@ use super::metrics::ReplicaMetrics;
 use super::mistaken;
 use super::operation::{Admitted, Merge, Merged, Reply};
 use super::queued::{Asked, Operation};
+use super::request_ids::RequestIds;
 use super::round_lease;
 use super::stage::{self, StageChange};
 use super::stored_tree::{self, Checked};
@@ -54,6 +55,7 @@ pub(super) struct Committer {
     pub(super) votes: Votes,
     pub(super) caches: Arc<Caches>,
     pub(super) ancestries: Arc<Ancestries>,
+    pub(super) request_ids: Arc<RequestIds>,
     pub(super) watch: LeafWatch,
     pub(super) metrics: ReplicaMetrics,
     pub(super) meter: DiskMeter,

@@ -146,6 +146,7 @@ impl ReplicaError {
             Self::NotOwner { applied: true, .. }
             | Self::StaleEpoch { applied: true, .. }
             | Self::Stopped { applied: true }
+            | Self::NotMinted(MintError::FirstTryForgotten)
             | Self::LogFailed(_) => Outcome::Unknown,
             _ => Outcome::Rejected,
         }

@@ -1,7 +1,7 @@
 //! The interface of the replica for all other modules: start and operations. [`beside`]: records next to the data.
 //! [`rebuild`]: rebuilding vnodes. [`listing`]: lists of keys. [`slices`]: backups. [`condition`]: the state of the
 //! disk and of the replicas on it. [`stopping`]: the clean end. [`types`]: typed values. [`changes`]: what was
-//! written lately. [`turns`]: how operations get to a committer.
+//! written lately. [`turns`]: how operations get to a committer. [`position`]: evidence of an older disk.
 
 mod beside;
 mod changes;
@@ -9,6 +9,7 @@ mod condition;
 mod joined;
 mod listing;
 mod mistaken;
+mod position;
 mod rebuild;
 mod renaming;
 mod scrub;
@@ -21,7 +22,7 @@ mod types;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use annulus_causality::{Ancestry, KeyState};
+use annulus_causality::{Ancestry, KeyState, RequestId};
 use annulus_ring::{PartitionId, RingEpoch};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -29,6 +30,7 @@ use prometheus_client::registry::Registry;
 use tokio::sync::Semaphore;
 
 pub use self::listing::HeadsWanted;
+use self::position::Positions;
 use self::renaming::Renaming;
 pub use self::renaming::VnodeIds;
 pub use self::slices::SlicesWanted;
@@ -46,6 +48,7 @@ use super::metrics::ReplicaMetrics;
 use super::operation::{DigestPage, HeldPartition, KeyDigest, Merge, Merged, Minted, Reply, Write};
 use super::queued::{Asked, Operation};
 use super::record;
+use super::request_ids::{FirstTry, RequestIds};
 use super::stage::{self, DatabaseCondition};
 use super::stored_tree;
 use super::tombstones::TombstoneRule;
@@ -135,12 +138,14 @@ pub(super) struct Shared {
     pub(super) unsettled: Arc<Unsettled>,
     pub(super) caches: Arc<Caches>,
     pub(super) ancestries: Arc<Ancestries>,
+    request_ids: Arc<RequestIds>,
     watch: LeafWatch,
     pub(super) metrics: ReplicaMetrics,
     meter: DiskMeter,
     pub(super) fatal: Fatal,
     generation: AtomicU64,
     renaming: Renaming,
+    positions: Positions,
     is_sole: AtomicBool,
     log_was_cut: bool,
 }
@@ -241,6 +246,8 @@ impl Replica {
                 options.has_sites,
                 recovered.generation > 1,
             )?,
+            request_ids: Arc::new(RequestIds::load(engine.as_ref())?),
+            positions: Positions::begin(engine.as_ref(), clock.as_ref(), randomness.as_ref())?,
             engine,
             vnodes,
             clock: clock.clone(),
@@ -355,6 +362,25 @@ impl Replica {
         let state = self.load(address).await;
         let state = self.shared.metrics.counted("digest", state)?;
         Ok(state.map(|state| state.digest()))
+    }
+
+    /// Returns what this owner knows of a request's first try. Refuses an unseen request if its id could not be remembered.
+    pub async fn first_try(
+        &self,
+        address: &KeyAddress,
+        id: RequestId,
+    ) -> Result<FirstTry, ReplicaError> {
+        // The key is read first: an id is remembered before its key forgets it.
+        let (state, ids) = (self.read(address).await?, &self.shared.request_ids);
+        match state.and_then(|state| state.stamp_of(state.known_request(id)?)) {
+            Some(stamp) => Ok(FirstTry::At(stamp.ms())),
+            None if ids.contains(address, id) => Ok(FirstTry::Forgotten),
+            None if ids.is_full(self.shared.clock.wall_ms()) => {
+                let what = "ids of writes that may be retried";
+                Err(ReplicaError::Overloaded { what })
+            }
+            None => Ok(FirstTry::Unseen),
+        }
     }
 
     /// Returns what the last writes of a key began with, as far as this node remembers them.
@@ -520,6 +546,7 @@ impl Shared {
             votes: Votes::new(self.unsettled.clone()),
             caches: self.caches.clone(),
             ancestries: self.ancestries.clone(),
+            request_ids: self.request_ids.clone(),
             watch: self.watch.clone(),
             metrics: self.metrics.clone(),
             meter: self.meter.clone(),

@@ -49,6 +49,8 @@ metrics! {
         pub(super) corrupt_records: Counter as "replica_corrupt_records",
         /// Merges that knew events of this node's own which it had forgotten.
         pub(super) forgotten_events: Counter as "replica_forgotten_events",
+        /// Times that this node had answered requests before its disk turned out to be an older copy.
+        pub(super) older_disks_served: Counter as "older_disks_served",
     }
 }
 

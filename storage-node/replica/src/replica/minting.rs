@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use annulus_causality::{Ancestry, KeyState, Received, Sibling};
+use annulus_causality::{Ancestry, KeyState, MintError, Received, Sibling};
 
 use super::address::KeyAddress;
 use super::ancestries::Ancestries;
@@ -18,7 +18,7 @@ use super::queued::Asked;
 use super::record::Record;
 use super::transition;
 use crate::keyspace::ConflictPolicy;
-use crate::mistake::Mistake;
+use crate::mistake::{self, Mistake};
 use crate::storage::free_space::Room;
 use crate::witness;
 
@@ -38,6 +38,9 @@ impl Committer {
         let Before::Known(local) = self.before(address, asked, batch)? else {
             return Ok(None);
         };
+        if (write.request_id).is_some_and(|id| self.request_ids.contains(address, id)) {
+            return Err(ReplicaError::NotMinted(MintError::FirstTryForgotten));
+        }
         let transition = self.leased(vnode, 1, |clock| {
             transition::write(clock, now_ms, local.as_deref(), write)
         })?;
@@ -56,6 +59,7 @@ impl Committer {
                 };
                 self.ancestries.minted(address, write, is_of_group);
             }
+            self.keep_request_ids(address, local.as_deref(), &state, batch);
             let record = batch.put(vnode, address, local.as_deref(), state.clone());
             self.ancestries.changed(address, &state);
             record
@@ -122,12 +126,28 @@ impl Committer {
             self.metrics.forgotten_events.inc();
             tracing::warn!(partition = %address.partition(), "vnode had forgotten its own events");
         }
+        let both = local.as_deref().into_iter().chain([&merge.state]);
+        self.keep_request_ids(address, both, &state, batch);
         let differs = !state.same_as(&merge.state);
         if changed {
             self.ancestries.changed(address, &state);
             batch.put(vnode, address, local.as_deref(), Arc::new(state));
         }
         Ok(Some(Merged { changed, differs }))
+    }
+
+    /// Remembers the requests that a key forgets when it gets the state `after`.
+    fn keep_request_ids<'a>(
+        &self,
+        address: &KeyAddress,
+        before: impl IntoIterator<Item = &'a KeyState>,
+        after: &KeyState,
+        batch: &mut CommitBatch,
+    ) {
+        if !mistake::is_made(Mistake::RequestIdsForgotten) {
+            let now_ms = || self.clock.trusted_ms().ok();
+            self.request_ids.note(address, before, after, now_ms, batch);
+        }
     }
 
     /// Returns an error if a state brings new values to a disk that takes none.

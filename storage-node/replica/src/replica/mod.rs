@@ -80,6 +80,7 @@ mod reclaimable;
 mod reclaiming;
 mod record;
 mod released;
+mod request_ids;
 mod round_lease;
 mod stage;
 mod stored_memos;
@@ -119,6 +120,7 @@ pub use rebuilding::{Origin, Page, Rebuilding, Source, owners_needed};
 #[cfg(feature = "simulation")]
 pub use record::decode as decode_record;
 #[cfg(feature = "simulation")]
+pub use request_ids::FirstTry;
 pub use stage::joined_key;
 #[cfg(feature = "simulation")]
 pub use stored_tree::recompute as recompute_tree;

@@ -64,19 +64,7 @@ pub(super) fn write(
         clock.join(minted.state.clock());
     }
     clock.insert(minted.dot);
-    let stamped = minted
-        .state
-        .siblings()
-        .iter()
-        .find(|sibling| sibling.dot == minted.dot);
-    let remembered = minted
-        .state
-        .recent_requests()
-        .iter()
-        .find(|known| known.dot == minted.dot);
-    let stamp = stamped
-        .map(|sibling| sibling.stamp)
-        .or(remembered.map(|known| known.stamp));
+    let stamp = minted.state.stamp_of(minted.dot);
     Ok(Transition {
         clock,
         version: stamp.map_or(0, version_at),

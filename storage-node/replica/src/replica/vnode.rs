@@ -71,7 +71,15 @@ pub(super) struct OfNode {
     losses: Watched<u64>,
     /// Whether this node vouches for its disk. While it does not, no vnode answers.
     vouches: AtomicBool,
+    /// Whether the disk has turned out to be an older copy. No vnode answers until all are in doubt.
+    is_older: AtomicBool,
     gap_memory: Arc<GapMemory>,
+}
+
+impl OfNode {
+    fn vouches(&self) -> bool {
+        self.vouches.load(Ordering::Acquire) && !self.is_older.load(Ordering::Acquire)
+    }
 }
 
 /// Value of `serving` while no incarnation may answer.
@@ -146,7 +154,7 @@ impl Vnode {
 
     /// Returns an error while this node does not vouch for its disk.
     pub(super) fn check_vouched(&self) -> Result<(), ReplicaError> {
-        if self.node.vouches.load(Ordering::Acquire) {
+        if self.node.vouches() {
             return Ok(());
         }
         let partition = self.partition;

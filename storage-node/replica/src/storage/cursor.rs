@@ -10,19 +10,26 @@ const PAGE: ScanLimit = ScanLimit {
     bytes: 512 * 1024,
 };
 
-/// A position in a range of [`Space::Data`]. It is no snapshot: each page shows the moment at which it was read.
+/// A position in a range of keys. It is no snapshot: each page shows the moment at which it was read.
 pub(crate) struct Cursor<'a> {
     engine: &'a dyn Engine,
+    space: Space,
     page: VecDeque<Entry>,
     /// The range after the page; `None`: it is empty.
     rest: Option<KeyRange>,
 }
 
 impl<'a> Cursor<'a> {
-    /// Creates a cursor at the start of the range.
+    /// Creates a cursor at the start of a range of [`Space::Data`].
     pub(crate) fn new(engine: &'a dyn Engine, range: KeyRange) -> Self {
+        Self::over(engine, Space::Data, range)
+    }
+
+    /// Creates a cursor at the start of a range.
+    pub(crate) fn over(engine: &'a dyn Engine, space: Space, range: KeyRange) -> Self {
         Self {
             engine,
+            space,
             page: VecDeque::new(),
             rest: Some(range),
         }
@@ -33,7 +40,7 @@ impl<'a> Cursor<'a> {
         if self.page.is_empty()
             && let Some(rest) = &self.rest
         {
-            self.page = self.engine.scan(Space::Data, rest, PAGE)?.into();
+            self.page = self.engine.scan(self.space, rest, PAGE)?.into();
             self.rest = self.page.back().map(|last| rest.after(&last.key));
         }
         let is_before = |next: &mut Entry| end.is_none_or(|end| *next.key < *end);

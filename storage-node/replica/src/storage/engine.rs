@@ -433,6 +433,9 @@ pub trait Engine: Send + Sync + 'static {
     /// Returns the number of the last applied change. It grows with every change and survives a restart.
     fn sequence(&self) -> u64;
 
+    /// Returns the number of a change that is on disk, with all before it. It covers the synced writes that have returned.
+    fn durable(&self) -> u64;
+
     /// Returns the engine's estimates about itself, for people and metrics.
     fn estimates(&self) -> EngineEstimates;
 }

@@ -199,6 +199,10 @@ impl Engine for MemoryEngine {
         self.state.read().sequence
     }
 
+    fn durable(&self) -> u64 {
+        self.sequence()
+    }
+
     fn estimates(&self) -> EngineEstimates {
         let state = self.state.read();
         EngineEstimates {

@@ -41,6 +41,7 @@ pub mod free_space;
 pub mod high_water;
 pub mod io_pool;
 pub mod key_encoding;
+pub(crate) mod log_history;
 pub mod lost_database;
 pub mod memory;
 pub mod mirrored_file;
@@ -65,6 +66,7 @@ pub use engine::{
     Batch, Change, Direction, Engine, EngineError, EngineEstimates, Entry, InMemory, KeyRange,
     Persistence, ScanLimit, Space,
 };
+pub use log_history::LogPosition;
 pub use memory::MemoryEngine;
 pub(crate) use per_partition::PerPartition;
 pub use rocks::RocksEngine;

@@ -7,6 +7,7 @@
 use bytes::Bytes;
 
 use super::engine::{Batch, Engine, EngineError, Persistence, Space};
+use super::log_history::LogHistory;
 use super::per_partition::PerPartition;
 
 const KEY: &[u8] = b"run";
@@ -18,9 +19,6 @@ const CUT_KEY: &[u8] = b"log-was-cut";
 /// Key of a mark: records of the node itself may be missing from the middle of the log, although the data that they
 /// describe still exists.
 const GAPS_KEY: &[u8] = b"log-had-gaps";
-/// Key of the restart count that this database took over from an earlier one, or that was set after its replicas were
-/// in doubt.
-const SETTLED_KEY: &[u8] = b"settled-generation";
 /// The time of the last scrub, in milliseconds since 1970, little-endian.
 ///
 /// During a long scrub, the block of leaves at which it goes on follows the time. Earlier programs ignore such a record.
@@ -61,6 +59,12 @@ pub fn begin(engine: &dyn Engine, had_data: bool) -> Result<Recovered, EngineErr
     let data_lost = last.data_lost || engine.get(Space::Meta, LOST_KEY)?.is_some();
     let mut batch = Batch::new();
     batch.put(Space::Meta, KEY, encode(generation, OPEN));
+    let mut history = match last.generation {
+        0 => LogHistory::default(),
+        _ => LogHistory::load(engine)?,
+    };
+    history.end_run(engine.sequence());
+    history.put(&mut batch);
     if data_lost {
         batch.put(Space::Meta, LOST_KEY, Bytes::new());
     }
@@ -110,23 +114,8 @@ pub fn forget_cut(engine: &dyn Engine) -> Result<(), EngineError> {
 
 /// Sets the restart count of the current run; on disk when this returns.
 pub fn raise(engine: &dyn Engine, generation: u64) -> Result<(), EngineError> {
-    let mut batch = Batch::new();
-    batch.put(Space::Meta, KEY, encode(generation, OPEN));
-    batch.put(Space::Meta, SETTLED_KEY, generation.to_le_bytes().to_vec());
+    let batch = Batch::of_meta(KEY, encode(generation, OPEN));
     engine.write(&batch, Persistence::Synced)
-}
-
-/// Returns the first restart count whose log this database continues. The writes of earlier runs went to another
-/// database, or their loss is noted. 0: this database has all runs.
-pub fn settled(engine: &dyn Engine) -> Result<u64, EngineError> {
-    let Some(record) = engine.get(Space::Meta, SETTLED_KEY)? else {
-        return Ok(0);
-    };
-    let generation = record[..].try_into().map(u64::from_le_bytes);
-    generation.map_err(|_| EngineError::Corruption {
-        operation: "read which runs this database continues",
-        detail: format!("{record:02x?} is not a restart count"),
-    })
 }
 
 /// Records a clean end, in one batch with `shutdown_batch`. Nothing may be written afterwards.
@@ -228,10 +217,8 @@ mod tests {
     fn a_raised_restart_count_begins_a_log_of_its_own() {
         let engine = MemoryEngine::new();
         begin(&engine, true).unwrap();
-        assert_eq!(settled(&engine), Ok(0));
         raise(&engine, 8).unwrap();
         assert_eq!(begin(&engine, true).unwrap().generation, 9);
-        assert_eq!(settled(&engine), Ok(8));
     }
 
     #[test]

@@ -7,6 +7,7 @@
 //! RocksDB does not stay read-only if the disk was full: it resumes by itself once there is room.
 
 mod blobs;
+mod durable;
 mod shrinking;
 
 use std::path::Path;
@@ -22,6 +23,7 @@ use rocksdb::{
 };
 
 use self::blobs::Blobs;
+use self::durable::DurableMark;
 use self::shrinking::Garbage;
 use super::engine::{
     Batch, Change, Direction, Engine, EngineError, EngineEstimates, Entry, InMemory, KeyRange,
@@ -53,6 +55,7 @@ pub struct RocksEngine {
     memtable_bytes: usize,
     /// Bytes written since [`SMALL_SPACES`] were last flushed to trim the log.
     untrimmed_bytes: AtomicUsize,
+    durable: DurableMark,
     garbage: Garbage,
     compaction: Compaction,
     /// State of the collection of blob files. The lock is held while a compaction runs with options of its own.
@@ -118,6 +121,7 @@ impl RocksEngine {
                 cache_memtable_bytes: options.cache_memtable_bytes(),
                 memtable_bytes: options.memtable_bytes,
                 untrimmed_bytes: AtomicUsize::new(0),
+                durable: DurableMark::default(),
                 garbage: Garbage::default(),
                 compaction: options.compaction,
                 compacting: Mutex::default(),
@@ -350,8 +354,10 @@ impl Engine for RocksEngine {
         self.garbage.note(batch.growth());
         let mut options = WriteOptions::default();
         options.set_sync(persistence == Persistence::Synced);
-        self.records
-            .write(batch.changes(), || self.db.write_opt(changes, &options))
+        let write = || self.db.write_opt(changes, &options);
+        let write = || self.records.write(batch.changes(), write);
+        self.durable
+            .write(batch, persistence, || self.sequence(), write)
             .map_err(|error| failed("write a batch", &error))
     }
 
@@ -481,6 +487,10 @@ impl Engine for RocksEngine {
 
     fn sequence(&self) -> u64 {
         self.db.latest_sequence_number()
+    }
+
+    fn durable(&self) -> u64 {
+        self.durable.get()
     }
 
     fn estimates(&self) -> EngineEstimates {

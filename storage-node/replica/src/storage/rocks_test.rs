@@ -68,6 +68,10 @@ impl Engine for Temporary {
     fn sequence(&self) -> u64 {
         self.engine.sequence()
     }
+
+    fn durable(&self) -> u64 {
+        self.engine.durable()
+    }
     fn estimates(&self) -> EngineEstimates {
         self.engine.estimates()
     }

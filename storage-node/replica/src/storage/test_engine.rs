@@ -278,6 +278,10 @@ impl Engine for TestEngine {
         self.inner.sequence()
     }
 
+    fn durable(&self) -> u64 {
+        self.inner.durable()
+    }
+
     fn estimates(&self) -> EngineEstimates {
         self.inner.estimates()
     }

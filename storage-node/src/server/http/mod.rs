@@ -16,6 +16,7 @@ pub(in crate::server) mod etag;
 mod figures;
 mod head;
 mod hot_keys;
+mod idempotency;
 mod json;
 mod keys;
 mod keyspaces;
@@ -28,7 +29,7 @@ mod types;
 
 use std::sync::Arc;
 
-use annulus_causality::VersionVector;
+use annulus_causality::{RequestId, VersionVector};
 use annulus_cluster::access::Right;
 use annulus_cluster::coordinator::{Get, WriteRequest};
 use annulus_proto::model::{Key, RequestError};
@@ -87,6 +88,7 @@ struct Call {
     key: Key,
     parameters: Parameters,
     raw: Raw,
+    request_id: Option<RequestId>,
     body: Body,
 }
 
@@ -163,6 +165,9 @@ impl Call {
         } else {
             Right::Write
         };
+        let has_id = right == Right::Write && target.form != Form::Types;
+        let request_id = has_id.then(|| idempotency::request_id(request.headers()));
+        let request_id = request_id.transpose()?.flatten();
         let keyspace = edge.keyspace(&target.keyspace, right).await?;
         let body = request.into_body();
         Ok(Self {
@@ -172,6 +177,7 @@ impl Call {
             key: target.key,
             parameters,
             raw,
+            request_id,
             body,
         })
     }
@@ -213,7 +219,7 @@ impl Call {
             ttl: None,
             write: self.parameters.write,
             condition: None,
-            request_id: None,
+            request_id: self.request_id,
             tried_for: None,
             sloppy: self.parameters.sloppy,
             deadline: self.deadline(),

@@ -18,6 +18,7 @@ use annulus_cluster::responder::Responder;
 use annulus_proto::peer::v1::peer_server::{Peer, PeerServer};
 use annulus_proto::peer::v1::{Hello, Reply, ReplyFrame, Request, RequestFrame, Welcome};
 use annulus_replica::versions;
+use annulus_ring::NodeId;
 use annulus_tls::{Identity, Role};
 use axum::Router;
 use futures::FutureExt as _;
@@ -172,8 +173,10 @@ impl Peer for PeerService {
         if let Some(caller) = caller {
             self.check_name(&hello, &caller).inspect_err(log)?;
         }
-        if let (Ok(peer), Some(origin)) = (hello.from.parse(), origin) {
-            self.links.called_from(peer, origin);
+        let from = hello.from.parse();
+        let from = from.map_err(|_| Status::invalid_argument("from: is no node id"))?;
+        if let Some(origin) = origin {
+            self.links.called_from(from, origin);
         }
         let speaks = versions::common(hello.speaks);
 
@@ -194,7 +197,7 @@ impl Peer for PeerService {
         self.tasks.spawn(async move {
             tokio::select! {
                 biased;
-                () = serve_stream(&responder, requests, ages, frames) => {}
+                () = serve_stream(&responder, from, requests, ages, frames) => {}
                 () = shutdown.cancelled() => {}
             }
         });
@@ -205,6 +208,7 @@ impl Peer for PeerService {
 /// Serves one stream until the caller ends it or no longer takes replies.
 async fn serve_stream(
     responder: &Responder,
+    from: NodeId,
     mut requests: Streaming<RequestFrame>,
     mut ages: FrameAges,
     frames: mpsc::Sender<Result<ReplyFrame, Status>>,
@@ -244,7 +248,7 @@ async fn serve_stream(
                     for request in frame.requests {
                         let bytes = request.body.as_ref().map_or(0, outbox::size_of);
                         running_bytes += bytes;
-                        let answer = responder.respond(aged(request, age));
+                        let answer = responder.respond(from, aged(request, age));
                         running.push(answer.map(move |reply| (reply, bytes)));
                     }
                 }

@@ -161,6 +161,7 @@ fn question() -> Call {
     Call {
         epoch: RingEpoch(1),
         session: None,
+        logs: None,
         body: request::Body::Digest(ReadDigest { key: None }),
     }
 }
@@ -260,6 +261,7 @@ fn merge_of(key: &str, stamped_ms_ago: u64, lifetime_ms: u32) -> Call {
     Call {
         epoch: RingEpoch(1),
         session: None,
+        logs: None,
         body: request::Body::Merge(Merge {
             key: Some(key),
             state: minted.state.encode(),
@@ -283,7 +285,7 @@ async fn a_new_write_by_a_clock_that_is_behind_is_refused() {
         (3_600_000, 0, true),
     ] {
         let call = merge_of(&format!("{stamped_ms_ago}"), stamped_ms_ago, lifetime_ms);
-        let answer = transport.call(to, call, soon()).await.unwrap();
+        let answer = transport.call(to, call, soon()).await.unwrap().body;
         let taken = matches!(answer, reply::Body::Merge(_));
         assert_eq!(taken, is_taken, "{stamped_ms_ago}: {answer:?}");
     }
@@ -341,6 +343,7 @@ async fn a_write_that_lay_around_past_its_deadline_is_not_carried_out() {
         ..Hello::default()
     };
     let write = Request {
+        logs: None,
         session: String::new(),
         id: 1,
         epoch: 1,

@@ -1,6 +1,6 @@
 //! Snapshots of a disk, and restoring them.
 
-use annulus_replica::storage::{Engine as _, MemoryEngine};
+use annulus_replica::storage::MemoryEngine;
 
 use super::{Medium, SimDisk};
 
@@ -24,10 +24,5 @@ impl SimDisk {
             durable: snapshot.0,
             ..Medium::default()
         };
-    }
-
-    /// Returns the number of durable changes.
-    pub(in crate::simulation) fn written(&self) -> u64 {
-        self.0.medium.lock().durable.sequence()
     }
 }

@@ -11,6 +11,7 @@ fn kind_of(request: &Request) -> &'static str {
         Some(request::Body::Read(_)) => "read",
         Some(request::Body::Digest(_)) => "digest",
         Some(request::Body::Digests(_)) => "digests",
+        Some(request::Body::FindFirstTry(_)) => "first try",
         Some(request::Body::Merge(_)) => "merge",
         Some(request::Body::Write(_)) => "write",
         Some(request::Body::InstallPlacement(_)) => "install",

@@ -22,17 +22,7 @@ impl SimNode {
     }
 
     pub(super) fn own_state(&self, parts: &NodeParts, verdicts: Verdicts) -> OwnState {
-        let disk = self.disk.clone();
-        OwnState {
-            // Real nodes read this from a file next to the log; the simulated disk knows it.
-            written: Box::new(move || disk.written()),
-            ..own_state(
-                &parts.replica,
-                &parts.hints,
-                &self.keyspaces,
-                || 0,
-                verdicts,
-            )
-        }
+        let (replica, hints) = (&parts.replica, &parts.hints);
+        own_state(replica, hints, &self.keyspaces, || 0, verdicts)
     }
 }

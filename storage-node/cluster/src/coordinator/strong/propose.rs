@@ -430,8 +430,12 @@ impl Coordinator {
         } = &*asked;
         if self.is_self(placement, owner) {
             let accept = ProposalStep::Accept(state.clone());
-            let accepted = self.vote_here(placement, address, accept, *deadline);
-            return (owner, accepted.await);
+            let vote = self.vote_here(placement, address, accept, *deadline).await;
+            if matches!(vote, Ok(Vote::Accepted)) {
+                let witnessed = self.witness_own_copy(placement, address, *deadline).await;
+                return (owner, witnessed.and(vote));
+            }
+            return (owner, vote);
         }
         if self.is_down(placement, owner) {
             return (owner, Err(passed_over(placement, owner)));

@@ -73,7 +73,8 @@ impl Cluster {
         let network = Arc::new(Network::default());
         let mut nodes = Vec::new();
         for described in document_of(count, 1).nodes {
-            let transport: Arc<dyn Transport> = Arc::new(MemoryTransport(network.clone()));
+            let transport: Arc<dyn Transport> =
+                Arc::new(MemoryTransport(network.clone(), described.id));
             let rules = (tombstones, site_notes());
             let node = TestNode::start_with(described.id, rules, false, |_| transport).await;
             network
@@ -89,7 +90,7 @@ impl Cluster {
     pub async fn lose_database(&mut self, at: usize) {
         let earlier = &self.nodes[at];
         let (id, placement) = (earlier.id, earlier.placement.current().unwrap());
-        let transport: Arc<dyn Transport> = Arc::new(MemoryTransport(self.network.clone()));
+        let transport: Arc<dyn Transport> = Arc::new(MemoryTransport(self.network.clone(), id));
         let usual = (TombstoneRule::default(), SiteNotes::default());
         let node = TestNode::start_with(id, usual, true, |_| transport).await;
         let responder = node.components.responder.clone();

@@ -60,6 +60,8 @@ async fn a_read_moves_no_value_but_to_who_has_none() {
 async fn a_request_of_another_node_takes_little_memory() {
     let cluster = Cluster::start(3).await;
     let responder = &cluster.nodes[0].components.responder;
-    let bytes = size_of_val(&responder.respond(Request::default()));
+    let bytes = size_of_val(
+        &responder.respond(annulus_ring::NodeId(uuid::Uuid::nil()), Request::default()),
+    );
     assert!(bytes <= 3 << 10, "{bytes} bytes");
 }

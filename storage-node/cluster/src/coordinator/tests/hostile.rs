@@ -59,7 +59,10 @@ async fn ask(cluster: &Cluster, request: Request) -> Reply {
     let name = format!("{request:?}");
     let answer = timeout(
         PATIENCE,
-        cluster.nodes[0].components.responder.respond(request),
+        cluster.nodes[0]
+            .components
+            .responder
+            .respond(annulus_ring::NodeId(uuid::Uuid::nil()), request),
     );
     let answer = answer.await;
     panics::assert_none();
@@ -122,7 +125,10 @@ async fn the_time_that_a_request_waits_for_its_turn_counts_against_its_deadline(
         body: Some(request::Body::AskDisk(AskDisk::default())),
         ..Request::default()
     };
-    let answer = cluster.nodes[0].components.responder.respond(request);
+    let answer = cluster.nodes[0]
+        .components
+        .responder
+        .respond(annulus_ring::NodeId(uuid::Uuid::nil()), request);
     sleep(Duration::from_millis(21)).await; // paced: the deadline passes
     let reply = answer.await.body;
     let is_late = matches!(&reply, Some(reply::Body::Error(error)) if error.code == "timeout");

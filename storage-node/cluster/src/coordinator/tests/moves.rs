@@ -432,6 +432,7 @@ async fn ask_for_page(operator: &Operator, session: String) -> String {
     });
     let asked = Request {
         id: 1,
+        logs: None,
         epoch: operator.document.epoch.0,
         session,
         deadline_ms: 1000,
@@ -441,7 +442,7 @@ async fn ask_for_page(operator: &Operator, session: String) -> String {
         .node(operator.leaver)
         .components
         .responder
-        .respond(asked)
+        .respond(annulus_ring::NodeId(uuid::Uuid::nil()), asked)
         .await
         .body
     {

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::hints::until;
 use crate::agreement::Agreement;
-use crate::peer::{Call, PeerCallError, Reachability, Transport};
+use crate::peer::{Call, PeerCallError, Reachability, Replied, Transport};
 use crate::responder::Responder;
 use annulus_test_support::any_message::AnyMessage;
 
@@ -73,10 +73,10 @@ pub struct Network {
 impl Network {
     async fn call(
         self: Arc<Self>,
-        to: NodeId,
+        (from, to): (NodeId, NodeId),
         call: Call,
         deadline: Instant,
-    ) -> Result<reply::Body, PeerCallError> {
+    ) -> Result<Replied, PeerCallError> {
         let voter = self.voters.lock().get(&to).cloned();
         if let Some(voter) = voter {
             let request::Body::VoteKeyspaces(asked) = call.body else {
@@ -87,26 +87,21 @@ impl Network {
                 self.hold(to, Fault::HoldsAccepts, deadline).await?;
             }
             let answer = voter.asked(asked).await.ok();
-            return Ok(reply::Body::VoteKeyspaces(VoteKeyspacesReply { answer }));
+            let body = reply::Body::VoteKeyspaces(VoteKeyspacesReply { answer });
+            return Ok(Replied { logs: None, body });
         }
         let fault = self.faults.lock().get(&to).copied();
         self.meet(to, fault, &call.body, deadline).await?;
         let responder = self.responders.lock().get(&to).cloned();
         let responder = responder.ok_or(PeerCallError::NotSent("there is no such node"))?;
         let left = deadline.saturating_duration_since(SystemClock.now());
-        let request = Request {
-            id: 1,
-            epoch: call.epoch.0,
-            session: call.session_text(),
-            deadline_ms: u32::try_from(left.as_millis()).unwrap(),
-            body: Some(call.body),
-        };
+        let request = call.into_request(1, left);
         let request = request.encode_to_vec();
         self.count(1, request.len());
         let request = Request::decode(Bytes::from(request)).unwrap();
         // In a task of its own: the callee does not stop because the caller went away.
         let replied = tokio::spawn(async move {
-            let mut reply = responder.respond(request).await;
+            let mut reply = responder.respond(from, request).await;
             responder.attach_newer_placement(&mut reply);
             reply
         });
@@ -124,7 +119,7 @@ impl Network {
             liar.change("annulus.peer.v1.Reply", &mut reply);
         }
         let reply = Reply::decode(Bytes::from(reply)).unwrap();
-        Ok(reply.body.unwrap())
+        reply.try_into()
     }
 
     /// Does to a request what the fault does on its way to the node. An error: it does not arrive.
@@ -220,7 +215,7 @@ fn is_proposal(asked: &VoteKeyspaces) -> bool {
 
 /// One node's connection to the others.
 #[derive(Debug)]
-pub(super) struct MemoryTransport(pub(super) Arc<Network>);
+pub(super) struct MemoryTransport(pub(super) Arc<Network>, pub(super) NodeId);
 
 impl Transport for MemoryTransport {
     fn call(
@@ -228,8 +223,8 @@ impl Transport for MemoryTransport {
         to: NodeId,
         call: Call,
         deadline: Instant,
-    ) -> BoxFuture<'static, Result<reply::Body, PeerCallError>> {
-        Box::pin(self.0.clone().call(to, call, deadline))
+    ) -> BoxFuture<'static, Result<Replied, PeerCallError>> {
+        Box::pin(self.0.clone().call((self.1, to), call, deadline))
     }
 
     fn reachability(&self, node: NodeId) -> Reachability {

@@ -16,7 +16,6 @@ use annulus_replica::storage::Store;
 use annulus_replica::storage::free_space::FreeSpace;
 use annulus_replica::storage::test_engine::TestEngine;
 use annulus_ring::NodeId;
-use bytes::Bytes;
 use prometheus_client::registry::Registry;
 use tokio::time::{Instant, sleep};
 
@@ -95,16 +94,11 @@ pub struct TestNode {
 
 fn own_state(hints: Hints, keyspaces: Arc<Keyspaces>) -> OwnState {
     OwnState {
-        remembered: Bytes::new(),
-        remember: Box::new(|_| Box::pin(async {})),
         generation: 1,
-        settled_generation: 0,
         requests_in_flight: Box::new(|| 0),
         disk: Box::new(DiskState::default),
         hint_backlog_bytes: Box::new(move || hints.backlog_bytes()),
         keyspaces,
-        vouches: Box::new(|| true),
-        written: Box::new(|| 0),
         recognised: Box::new(|_| ()),
     }
 }
@@ -146,7 +140,7 @@ impl TestNode {
         let view = MembershipView::default();
         let disks = DiskStanding::default();
         let seed = u64::try_from(id.0.as_u128()).unwrap();
-        let peers = Peers::new(transport, placement.clone(), clock.clone());
+        let peers = Peers::new(transport, placement.clone(), replica.clone(), clock.clone());
         let overload = Overload::new(BOUNDS, clock.clone(), &mut Registry::default());
         let hints = Hints::load(HintParts {
             limits: hint_limits(),

@@ -11,7 +11,7 @@ use annulus_ring::NodeId;
 
 use super::{AWAY_AFTER, Action, Gossip, Notice};
 use crate::membership::members::Place;
-use crate::membership::recognition::{OUTBID_BY, Verdict};
+use crate::membership::recognition::Verdict;
 use crate::membership::rumor::{Accuser, Accusers, MemberState, MemberStatus, Rumor};
 use crate::membership::runs::NEVER;
 use crate::membership::spreading::News;
@@ -75,7 +75,9 @@ impl Gossip {
     pub(super) fn heard_somebody(&mut self, now: Duration) -> bool {
         self.last_heard = now;
         let was_alone = std::mem::take(&mut self.alone);
-        let verdict = self.recognition.met(was_alone, now);
+        let verdict = (self.knows_members)
+            .then(|| self.recognition.met(now))
+            .flatten();
         // Told before the others count as alive, because then they are asked for data.
         self.notices.extend(verdict.map(Notice::Recognised));
         if was_alone {
@@ -99,34 +101,27 @@ impl Gossip {
         };
         let mut other = rumors.iter().filter(of_other_run);
         let other = other.find_map(|rumor| Some((rumor.told, rumor.seen?)));
-        let who = (from, self.members.len());
         let silent = other.map(|(_, seen)| seen.silent);
-        let sole = self.recognition.listened(who, silent, now);
-        self.notices.extend(sole.map(Notice::Recognised));
-        // Who has not heard another run itself may remember it from before this node was removed.
-        if silent.is_none_or(|silent| silent == NEVER)
-            && let Some(said) = rumors.iter().find_map(|rumor| rumor.said_by(from))
-        {
-            self.recognition.note_unknown_under(said.epoch);
+        if self.twins.listened((from, self.members.len()), silent, now) {
+            self.notices.push(Notice::Recognised(Verdict::Sole));
         }
+        if let Some(place) = self.members.place_of(from) {
+            self.members.answered(place);
+        }
+        let said = rumors.iter().find_map(|rumor| rumor.said_by(from));
+        let is_witness = silent.is_some_and(|silent| silent != NEVER);
+        (self.recognition).answered(said.unwrap_or_default().epoch, is_witness);
         let Some((told, seen)) = other else {
-            let verdict = self.recognition.answered(from, self.members.len());
-            self.notices.extend(verdict.map(Notice::Recognised));
             return;
         };
-        let (is_over, verdict) = self.recognition.heard_of(who, &told, seen, now);
-        self.notices.extend(verdict.map(Notice::Recognised));
-        if !is_over && !seen.came_first {
-            self.notices.push(Notice::Doubled(from));
-        }
-        // Later runs can tell a lost run from this one only by its restart count.
-        let is_tied = verdict == Some(Verdict::OlderDisk) && told.generation == self.own.generation;
-        // Whoever still remembers a run on a former database would take this disk for an older one at its next start.
-        let is_ahead = told.order() > self.own.order() || self.recognition.lacks_writes_of(&told);
-        if is_over && !self.leaving && (is_tied || is_ahead) {
-            let highest = told.generation.max(self.own.generation);
-            self.own.generation = highest.saturating_add(OUTBID_BY);
-            self.recognition.settled(self.own.generation);
+        if self.twins.is_alive(seen, now) {
+            self.notices.push(if seen.came_first {
+                Notice::Recognised(Verdict::Twin)
+            } else {
+                Notice::Doubled(from)
+            });
+        } else if told.order() > self.own.order() && !self.leaving {
+            self.own.generation = told.generation.saturating_add(1);
             self.own.standing = MemberStatus::default();
             self.own.heartbeat += 1;
             let outbids = Verdict::Outbids(self.own.generation);

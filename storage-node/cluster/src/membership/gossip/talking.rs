@@ -16,9 +16,15 @@ const KNOCK_EVERY: u64 = 4;
 const CASUAL_FACTS_EVERY: u64 = 10;
 
 impl Gossip {
-    /// Sends messages to the next members in turn that are not down; if all are down, to the next ones in turn.
+    /// Sends messages to the next members in turn that are not down; if all are down, to the next ones in turn. A
+    /// starting node asks all members at once.
     pub(super) fn talk(&mut self, actions: &mut Vec<Action>) {
         let before = actions.len();
+        if self.recognition.is_asking() {
+            let all = 0..self.members.len();
+            actions.extend(all.map(|place| self.tell(place)));
+            return;
+        }
         self.talk_to(actions, |liveness| liveness != Liveness::Down);
         if actions.len() == before {
             self.talk_to(actions, |_| true);
@@ -102,24 +108,11 @@ impl Gossip {
         self.own.heartbeat += 1;
     }
 
-    /// Leaves out how far the disk is written until it is certain that the disk is no older copy: see
-    /// [`crate::membership::runs`].
-    pub(super) fn without_guesses(&self, facts: NodeFacts) -> NodeFacts {
-        let is_judged = self.recognition.is_judged();
-        NodeFacts {
-            written: if is_judged { facts.written } else { 0 },
-            ..facts
-        }
-    }
-
     /// Updates what this node reports about itself: important changes at once, the others only every few intervals.
     pub(super) fn say(&mut self, facts: NodeFacts) {
-        let facts = self.without_guesses(facts);
         let said = &self.own.facts;
-        let vouches_now = facts.written > 0 && said.written == 0;
-        let is_news = vouches_now
-            || (facts.disk, facts.epoch, facts.fingerprint, facts.keyspaces)
-                != (said.disk, said.epoch, said.fingerprint, said.keyspaces);
+        let is_news = (facts.disk, facts.epoch, facts.fingerprint, facts.keyspaces)
+            != (said.disk, said.epoch, said.fingerprint, said.keyspaces);
         let is_due = facts != *said && self.ticks >= self.casual_facts_at;
         if is_news || is_due {
             self.own.facts = facts;

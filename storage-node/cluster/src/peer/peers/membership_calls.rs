@@ -40,7 +40,7 @@ impl Peers {
         let call = self.under_own_epoch(body);
         // Does not use `ask_once`, which would measure the latency: how long a helper takes says nothing about the
         // helper.
-        let reply = self.inner.transport.call(helper, call, deadline).await;
+        let reply = self.call(helper, call, deadline).await;
         let reply = reply.map_err(|error| self.unanswered(helper, error))?;
         let reply = self.of_kind(helper, reply, reply_of!(Reach))?;
         Ok(reply.reached)
@@ -64,12 +64,13 @@ impl Peers {
         self.of_kind(to, self.ask_once(to, call, deadline).await?, kind)
     }
 
-    fn under_own_epoch(&self, body: request::Body) -> Call {
+    pub(super) fn under_own_epoch(&self, body: request::Body) -> Call {
         let held = self.inner.placement.current();
         let epoch = held.map_or(RingEpoch(0), |placement| placement.epoch());
         Call {
             epoch,
             session: None,
+            logs: None,
             body,
         }
     }

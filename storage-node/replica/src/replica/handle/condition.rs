@@ -31,8 +31,7 @@ impl Shared {
     }
 
     /// Brings `async` writes to the disk, and the high-water mark to the log's end, if no other write has done so.
-    /// Otherwise the mark could stand still for hours, and other nodes would take a snapshot of that time for the latest
-    /// disk. May block.
+    /// May block.
     fn sync_buffered(&self) {
         let high_water = self.high_water.lock().clone();
         let Some(mark) = high_water.filter(|mark| mark.is_behind() && !self.fatal.is_raised())
@@ -140,24 +139,15 @@ impl Replica {
         Ok(raised.await??)
     }
 
-    /// Records that the loss of all earlier runs' writes is dealt with. On disk when this returns.
-    pub async fn settle_earlier_runs(&self) -> Result<(), ReplicaError> {
-        self.raise_generation(self.generation()).await
-    }
-
-    /// Returns the first restart count whose log this database continues. The writes of earlier runs went to another
-    /// database, or their loss is noted. 0: this database has all runs.
-    pub fn settled_generation(&self) -> u64 {
-        recovery::settled(self.shared.engine.as_ref()).unwrap_or_else(|error| {
-            tracing::warn!(%error, "this disk may be taken for an older copy");
-            0
-        })
-    }
-
     /// Sets whether this is known to be the only process that runs as this node. Another one could run on a copy of
     /// its disk. Until it is known, this node does not vote on keys whose owners agree on each change.
     pub fn set_sole(&self, is_sole: bool) {
         self.shared.is_sole.store(is_sole, Ordering::Release);
+    }
+
+    /// Returns what [`Self::set_sole`] has set.
+    pub fn is_sole(&self) -> bool {
+        self.shared.is_sole.load(Ordering::Acquire)
     }
 
     /// Returns an error for keys whose owners agree on each change, while [`Self::set_sole`] is false. Otherwise each
@@ -167,7 +157,7 @@ impl Replica {
         // injected bugs.
         let votes_at_once = [Mistake::TwinVotes, Mistake::PromisesForgotten];
         if !address.keyspace().is_strong()
-            || self.shared.is_sole.load(Ordering::Acquire)
+            || self.is_sole()
             || votes_at_once.into_iter().any(mistake::is_made)
         {
             return Ok(());

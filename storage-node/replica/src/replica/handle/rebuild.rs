@@ -158,6 +158,9 @@ impl Replica {
             };
             self.change_patiently(&vnode, change).await?;
         }
+        let shared = self.shared.clone();
+        self.on_disk_patiently(move || shared.restart_history())
+            .await??;
         patiently(|| self.on_engine(recovery::forget_cut)).await
     }
 

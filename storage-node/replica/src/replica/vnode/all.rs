@@ -63,6 +63,7 @@ impl Vnodes {
         let node = Arc::new(OfNode {
             losses: Watched::new(0),
             vouches: AtomicBool::new(true),
+            is_older: AtomicBool::new(false),
             gap_memory: Arc::default(),
         });
         let mut rebuilding = stage::load(engine)?;
@@ -107,7 +108,15 @@ impl Vnodes {
 
     /// Returns what [`Self::set_vouches`] has set.
     pub(in crate::replica) fn vouches(&self) -> bool {
-        self.node.vouches.load(Ordering::Acquire)
+        self.node.vouches()
+    }
+
+    pub(in crate::replica) fn set_older(&self, is_older: bool) {
+        self.node.is_older.store(is_older, Ordering::Release);
+    }
+
+    pub(in crate::replica) fn is_older(&self) -> bool {
+        self.node.is_older.load(Ordering::Acquire)
     }
 
     /// Returns all vnodes on disk, held or not.

@@ -38,6 +38,7 @@ async fn what_only_later_versions_know_is_told_from_what_is_wrong_and_ends_no_st
         placement: Some(later),
     };
     let asks = |id, body| Request {
+        logs: None,
         id,
         epoch: 1,
         deadline_ms: 2_000,
@@ -98,6 +99,7 @@ impl Peer for EarlierNode {
             ..ReplyFrame::default()
         };
         let refuse = |request: Request| Reply {
+            logs: None,
             id: request.id,
             body: Some(reply::Body::Error(PeerError {
                 code: "unsupported".into(),
@@ -136,7 +138,7 @@ async fn whoever_asks_an_earlier_node_what_it_does_not_know_goes_on_without_it()
     }
     for _ in 0..2 {
         let asked = servers[0].transport.call(earlier, question(), soon());
-        let answer = asked.await;
+        let answer = asked.await.map(|replied| replied.body);
         let Ok(reply::Body::Error(error)) = answer else {
             panic!("{answer:?}");
         };
