@@ -2,28 +2,22 @@
 //!
 //! Memory is reserved once a read has found its values. The reservation travels in the response's extensions, until the
 //! last byte of the body is written (`listener`). So clients that do not read their answers can't hold more than this
-//! limit. Large answers leave a part of it to small ones: a few clients that do not read can't keep others from theirs.
+//! limit. It is a share of the node's [`Budget`].
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus_cluster::overload::{Budget, Permit};
 use annulus_proto::model::{ErrorCode, RequestError};
 use annulus_proto::write_status;
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::headers::is_grpc;
 use crate::Limits;
 use crate::RequestMetrics;
-
-/// Largest answer that may use all of the limit, in bytes.
-const SMALL: usize = 16 << 10;
-
-/// Part of the limit that larger answers leave free.
-const LEFT_TO_SMALL: usize = 4;
 
 /// Start of the message that refuses an answer for lack of memory.
 pub const NO_ROOM: &str = "clients have yet to take answers";
@@ -31,8 +25,7 @@ pub const NO_ROOM: &str = "clients have yet to take answers";
 /// Limit on the bytes of values on their way to clients.
 #[derive(Debug)]
 pub struct AnswerBytes {
-    free: Arc<Semaphore>,
-    limit: usize,
+    budget: Budget,
     retry_after: Duration,
     metrics: RequestMetrics,
 }
@@ -40,13 +33,20 @@ pub struct AnswerBytes {
 /// Memory reserved for an answer's bytes; released when the last clone is dropped.
 #[derive(Debug, Clone)]
 pub struct AnswerRoom {
-    permit: Arc<OwnedSemaphorePermit>,
+    permit: Arc<Permit>,
+}
+
+impl From<Permit> for AnswerRoom {
+    fn from(permit: Permit) -> Self {
+        let permit = Arc::new(permit);
+        Self { permit }
+    }
 }
 
 impl AnswerRoom {
     /// Returns the number of bytes that are reserved.
     pub fn bytes(&self) -> usize {
-        self.permit.num_permits()
+        self.permit.bytes()
     }
 }
 
@@ -70,8 +70,7 @@ impl AnswerBytes {
     /// Creates the budget of `limits.max_answer_bytes`.
     pub fn new(limits: &Limits, metrics: RequestMetrics) -> Self {
         Self {
-            free: Arc::new(Semaphore::new(limits.max_answer_bytes)),
-            limit: limits.max_answer_bytes,
+            budget: Budget::new(limits.max_answer_bytes),
             retry_after: limits.overload_retry_after,
             metrics,
         }
@@ -81,7 +80,7 @@ impl AnswerBytes {
     pub fn take(&self, bytes: usize) -> Result<AnswerRoom, RequestError> {
         self.try_take(bytes).ok_or_else(|| {
             self.metrics.refuse();
-            let limit = self.limit;
+            let limit = self.budget.limit();
             let message = format!("{NO_ROOM} of {limit} bytes; try again later");
             RequestError::overloaded(message, self.retry_after)
         })
@@ -89,32 +88,29 @@ impl AnswerBytes {
 
     /// Reserves memory for an answer that can't be refused, or else all that large answers may still take.
     pub fn take_up_to(&self, bytes: usize) -> Option<AnswerRoom> {
-        self.try_take(bytes).or_else(|| {
-            let free = self.free.available_permits();
-            self.try_take(bytes.min(free.saturating_sub(self.limit / LEFT_TO_SMALL)))
-        })
+        self.try_take(bytes)
+            .or_else(|| self.try_take(bytes.min(self.budget.free_for_large())))
     }
 
     /// Reserves memory; `None` if there is too little. That counts as no refusal: the caller has another way.
     pub fn try_take(&self, bytes: usize) -> Option<AnswerRoom> {
-        let wanted = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let may_take = may_take(bytes, self.free.available_permits(), self.limit);
-        let permit = may_take.then(|| Arc::clone(&self.free).try_acquire_many_owned(wanted));
-        let permit = permit.and_then(Result::ok)?;
-        Some(AnswerRoom {
-            permit: Arc::new(permit),
-        })
+        self.budget.try_take(bytes).map(AnswerRoom::from)
+    }
+
+    /// Returns the share of the budget.
+    pub fn budget(&self) -> &Budget {
+        &self.budget
     }
 }
 
 /// Limit on the number of answers of some kind that are on their way, for calls that anybody may make.
 #[derive(Debug, Clone)]
-pub struct AnswerPlaces(Arc<Semaphore>);
+pub struct AnswerPlaces(Budget);
 
 impl AnswerPlaces {
     /// Creates a limit of this many responses at a time.
     pub fn new(places: usize) -> Self {
-        Self(Arc::new(Semaphore::new(places)))
+        Self(Budget::new(places))
     }
 
     /// Answers a request unless all places are taken. Its place is free again once the client has the answer.
@@ -123,7 +119,7 @@ impl AnswerPlaces {
         request: Request,
         answer: impl FnOnce(Request) -> Answering,
     ) -> Response {
-        let Ok(place) = self.0.clone().try_acquire_owned() else {
+        let Some(place) = self.0.try_take(1) else {
             let message = "others have yet to take too many such answers; try again later";
             if !is_grpc(request.headers()) {
                 return (StatusCode::TOO_MANY_REQUESTS, message).into_response();
@@ -132,38 +128,12 @@ impl AnswerPlaces {
                 .into_http();
         };
         let mut response = answer(request).await;
-        response.extensions_mut().insert(AnswerRoom {
-            permit: Arc::new(place),
-        });
+        response.extensions_mut().insert(AnswerRoom::from(place));
         response
     }
 }
 
 /// Returns the bytes that one answer can have while there are no others.
 pub fn largest_answer(limits: &Limits) -> usize {
-    limits.max_answer_bytes - limits.max_answer_bytes / LEFT_TO_SMALL
-}
-
-/// Whether an answer of this size may be taken from what is free of the limit.
-fn may_take(bytes: usize, free: usize, limit: usize) -> bool {
-    let left = if bytes > SMALL {
-        limit / LEFT_TO_SMALL
-    } else {
-        0
-    };
-    bytes.saturating_add(left) <= free
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn large_answers_leave_room_for_small_ones() {
-        let limit = 4 << 20;
-        assert!(may_take(1 << 20, limit / 2, limit));
-        assert!(!may_take(1 << 20, limit / 2 - 1, limit));
-        assert!(may_take(SMALL, SMALL, limit));
-        assert!(!may_take(SMALL, SMALL - 1, limit));
-    }
+    Budget::largest(limits.max_answer_bytes)
 }

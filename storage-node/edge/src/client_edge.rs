@@ -302,6 +302,11 @@ impl ClientEdge {
         &self.0.metrics
     }
 
+    /// Returns the memory budget for responses.
+    pub fn answer_bytes(&self) -> &AnswerBytes {
+        &self.0.answer_bytes
+    }
+
     /// Returns the memory budget for requests.
     pub fn request_bytes(&self) -> &RequestBytes {
         &self.0.request_bytes

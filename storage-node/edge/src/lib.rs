@@ -29,6 +29,6 @@ mod request_metrics;
 mod traces;
 
 pub use lately::{Lately, ROW_TIME, Row};
-pub use limits::Limits;
+pub use limits::{LEAST_BYTES, Limits};
 pub use request_metrics::{Counted, Operation, RequestMetrics};
 pub use traces::{Parent, Span, Traces};

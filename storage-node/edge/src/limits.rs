@@ -2,9 +2,13 @@
 
 use std::time::Duration;
 
-use annulus_cluster::overload::Bounds;
+use annulus_cluster::overload::{Bounds, within_memory_limit};
 use annulus_replica::config_fields as fields;
 use serde::Deserialize;
+
+/// Smallest allowed memory limit in bytes: the largest request or answer must fit, which is twice the largest value
+/// that a keyspace may allow, and some metadata.
+pub const LEAST_BYTES: usize = 64 << 20;
 
 /// Limits of the node's network ports.
 #[derive(Debug, Clone, Deserialize)]
@@ -20,14 +24,14 @@ pub struct Limits {
     /// Default 128.
     pub min_concurrent_requests: usize,
     /// Most bytes of request bodies in memory at once, over all client protocols together. More are answered
-    /// `overloaded`, and batch streams are not read further. Default 256 MiB.
+    /// `overloaded`, and batch streams are not read further. Default: an eighth of the memory limit, and 256 MiB at most.
     ///
-    /// The backlogs of batch streams share as many bytes again; a connection that needs more ends.
+    /// The unread data of batch streams has half as many bytes again, and their unfinished messages a quarter.
     pub max_request_bytes: usize,
     /// Most bytes of values that were read but not yet taken by clients, over all client protocols together. Further
-    /// reads are answered `overloaded`. Default 128 MiB.
+    /// reads are answered `overloaded`. Default: a sixteenth of the memory limit, and 128 MiB at most.
     pub max_answer_bytes: usize,
-    /// Most batch streams that are open at once, over all clients. Each can hold a backlog of 2.5 MiB.
+    /// Most batch streams that are open at once, over all clients.
     /// More are answered `overloaded`. Default 512.
     pub max_batch_streams: usize,
     /// Most requests of one batch stream worked on at once. The stream is not read further until one of them is
@@ -67,8 +71,8 @@ impl Default for Limits {
             max_connections: 12_000,
             max_concurrent_requests: 4_096,
             min_concurrent_requests: 128,
-            max_request_bytes: 256 << 20,
-            max_answer_bytes: 128 << 20,
+            max_request_bytes: within_memory_limit(256).max(LEAST_BYTES),
+            max_answer_bytes: within_memory_limit(128).max(LEAST_BYTES),
             max_batch_streams: 512,
             max_batch_requests_in_flight: 256,
             max_streams_per_connection: 1_024,

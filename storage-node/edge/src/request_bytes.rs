@@ -14,16 +14,18 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use annulus_cluster::overload::{Budget, GRACE, Permit};
 use annulus_proto::model::{ErrorCode, RequestError};
 use annulus_proto::write_status;
 use axum::BoxError;
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use hyper::body::{Frame, SizeHint};
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Sleep, sleep};
+use tokio::time::sleep;
 use tonic::Status;
 
 use crate::Limits;
@@ -38,8 +40,7 @@ pub struct RequestBytes(Arc<Parts>);
 
 #[derive(Debug)]
 struct Parts {
-    free: Arc<Semaphore>,
-    limit: usize,
+    budget: Budget,
     read_timeout: Duration,
     retry_after: Duration,
     /// Where refusals are counted; `None` if they are not those of clients' requests.
@@ -47,7 +48,7 @@ struct Parts {
 }
 
 /// Memory reserved for a request's bytes; released when this is dropped.
-pub type Room = OwnedSemaphorePermit;
+pub type Room = Permit;
 
 /// Error of a request body that was refused: too many bytes are in memory already, or it did not arrive in time. It
 /// carries a gRPC status as its source, because tonic looks for one there.
@@ -91,39 +92,59 @@ impl RequestBytes {
 
     fn of(limits: &Limits, bytes: usize, metrics: Option<RequestMetrics>) -> Self {
         Self(Arc::new(Parts {
-            free: Arc::new(Semaphore::new(bytes)),
-            limit: bytes,
+            budget: Budget::new(bytes),
             read_timeout: limits.body_read_timeout,
             retry_after: limits.overload_retry_after,
             metrics,
         }))
     }
 
-    /// Returns the time in which a body or a message must arrive.
-    pub fn read_timeout(&self) -> Duration {
-        self.0.read_timeout
+    /// Waits until a body or a message that begins to arrive now is overdue, and returns the error for its client.
+    pub fn overdue(&self) -> impl Future<Output = RequestError> + use<> {
+        let (bytes, timeout) = (self.clone(), self.0.read_timeout);
+        async move {
+            let hurried = async {
+                sleep(GRACE).await;
+                bytes.0.budget.runs_short().await;
+            };
+            match tokio::time::timeout(timeout, hurried).await {
+                Ok(()) => bytes.refuse("the body arrives slowly, and memory for requests is short"),
+                Err(_) => too_late(),
+            }
+        }
     }
 
     /// Reserves memory, or returns the error `overloaded` if there is too little.
     pub fn take(&self, bytes: usize) -> Result<Room, BodyRefused> {
-        let wanted = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let room = Arc::clone(&self.0.free).try_acquire_many_owned(wanted);
-        room.map_err(|_| {
-            if let Some(metrics) = &self.0.metrics {
-                metrics.refuse();
-                metrics.lately().count_refused();
-            }
-            let message = format!(
-                "requests of {} bytes are in flight; try again later",
-                self.0.limit
-            );
-            RequestError::overloaded(message, self.0.retry_after).into()
-        })
+        let mut room = self.0.budget.nothing();
+        self.resize(&mut room, bytes).map(|()| room)
+    }
+
+    fn resize(&self, room: &mut Room, bytes: usize) -> Result<(), BodyRefused> {
+        if room.try_resize(bytes) {
+            return Ok(());
+        }
+        let limit = self.0.budget.limit();
+        let why = format!("requests of {limit} bytes are in flight");
+        Err(self.refuse(&why).into())
+    }
+
+    fn refuse(&self, why: &str) -> RequestError {
+        if let Some(metrics) = &self.0.metrics {
+            metrics.refuse();
+            metrics.lately().count_refused();
+        }
+        RequestError::overloaded(format!("{why}; try again later"), self.0.retry_after)
+    }
+
+    /// Returns the share of the budget.
+    pub fn budget(&self) -> &Budget {
+        &self.0.budget
     }
 
     /// Whether memory can be spared for requests that can't be worked on yet.
     pub fn is_half_free(&self) -> bool {
-        self.0.free.available_permits() > self.0.limit / 2
+        !self.0.budget.is_short()
     }
 
     /// Adjusts a reservation to this many bytes; up to `free` bytes need none. Returns false if there is not enough.
@@ -132,24 +153,8 @@ impl RequestBytes {
             *room = None;
             return true;
         }
-        let Some(room) = room else {
-            *room = self.take(bytes).ok();
-            return room.is_some();
-        };
-        let has = room.num_permits();
-        if bytes <= has {
-            drop(room.split(has - bytes));
-            return true;
-        }
-        self.take(bytes - has).map(|more| room.merge(more)).is_ok()
-    }
-
-    /// Waits until memory can be reserved; `None` if the node is stopping.
-    pub async fn wait_for(&self, bytes: usize) -> Option<Room> {
-        let wanted = bytes.min(self.0.limit);
-        let wanted = u32::try_from(wanted).unwrap_or(u32::MAX);
-        let room = Arc::clone(&self.0.free).acquire_many_owned(wanted);
-        room.await.ok()
+        let room = room.get_or_insert_with(|| self.0.budget.nothing());
+        self.resize(room, bytes).is_ok()
     }
 
     /// Wraps a request so that its body is counted as it arrives, and must arrive in time. The reserved memory is
@@ -158,7 +163,7 @@ impl RequestBytes {
         if request.body().is_end_stream() || request.uri().path() == STREAM {
             return (request, None);
         }
-        let room = Arc::new(Mutex::new(None));
+        let room = Arc::new(Mutex::new(self.0.budget.nothing()));
         let held = Held(room.clone());
         let request = request.map(|body| {
             Body::new(Counted {
@@ -173,11 +178,11 @@ impl RequestBytes {
 }
 
 /// Memory reserved for a request that is being answered; released when this is dropped.
-pub struct Held(Arc<Mutex<Option<Room>>>);
+pub struct Held(Arc<Mutex<Room>>);
 
 impl Drop for Held {
     fn drop(&mut self) {
-        self.0.lock().take();
+        self.0.lock().try_resize(0);
     }
 }
 
@@ -185,9 +190,9 @@ impl Drop for Held {
 struct Counted {
     body: Body,
     bytes: RequestBytes,
-    room: Arc<Mutex<Option<Room>>>,
+    room: Arc<Mutex<Room>>,
     /// Timeout for the body, which starts when data is first waited for.
-    late: Option<Pin<Box<Sleep>>>,
+    late: Option<BoxFuture<'static, RequestError>>,
 }
 
 impl HttpBody for Counted {
@@ -200,10 +205,11 @@ impl HttpBody for Counted {
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let this = self.get_mut();
         let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(context) else {
-            let within = this.bytes.0.read_timeout;
-            let late = this.late.get_or_insert_with(|| Box::pin(sleep(within)));
-            let is_late = late.as_mut().poll(context);
-            return is_late.map(|()| Some(Err(BodyRefused::from(too_late()).into())));
+            let late = this
+                .late
+                .get_or_insert_with(|| Box::pin(this.bytes.overdue().fuse()));
+            let late = late.as_mut().poll(context);
+            return late.map(|error| Some(Err(BodyRefused::from(error).into())));
         };
         let frame = match frame {
             Some(Ok(frame)) => frame,
@@ -211,13 +217,10 @@ impl HttpBody for Counted {
             None => return Poll::Ready(None),
         };
         if let Some(data) = frame.data_ref() {
-            let room = match this.bytes.take(data.len()) {
-                Ok(room) => room,
-                Err(refused) => return Poll::Ready(Some(Err(refused.into()))),
-            };
-            match &mut *this.room.lock() {
-                Some(held) => held.merge(room),
-                nothing => *nothing = Some(room),
+            let mut room = this.room.lock();
+            let bytes = room.bytes() + data.len();
+            if let Err(refused) = this.bytes.resize(&mut room, bytes) {
+                return Poll::Ready(Some(Err(refused.into())));
             }
         }
         Poll::Ready(Some(Ok(frame)))

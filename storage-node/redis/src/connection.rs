@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::Door;
@@ -109,6 +109,7 @@ async fn serve(stream: Connection, session: Session, ending: impl Future<Output 
         {
             look.as_mut().reset(next);
         }
+        let hoards = talk.hoards();
         let inbox = talk.session.ears.inbox();
         let listens = talk.listens();
         let is_stalled = is_deaf || (!reads && talk.out.is_full());
@@ -148,6 +149,10 @@ async fn serve(stream: Connection, session: Session, ending: impl Future<Output 
                 }
                 later => look.as_mut().reset(later.unwrap_or(now + LOOK_EVERY)),
             },
+            () = hoards => {
+                tracing::debug!("a stalled connection is closed for its memory");
+                break true;
+            }
             () = async { sleep(ROOM_EVERY).await }, if is_stalled => {}
             message = inbox.next_if(listens), if talk.session.ears.are_open() => {
                 let Ok(message) = message else {
@@ -410,7 +415,7 @@ impl Talk {
         if bytes > UNTAKEN_BYTES && reply.is_push() {
             // It repeats what the client has sent. Its subscriptions have changed by now, so a refusal ends them all.
             let requests = self.session.door.edge.request_bytes();
-            let has = self.room.as_ref().map_or(0, Room::num_permits);
+            let has = self.room.as_ref().map_or(0, Room::bytes);
             if !requests.hold(&mut self.room, bytes.max(has), FREE_BYTES) {
                 let message = "ERR there is no memory for the answer; connect again";
                 (reply, self.session.is_over) = (Failure::known(message).into(), true);
@@ -510,6 +515,25 @@ impl Talk {
     fn listens(&self) -> bool {
         let is_there = !self.has_ended && !self.session.is_over;
         is_there && self.session.ears.are_open() && !self.out.is_full()
+    }
+
+    /// Waits until the client has stalled for a while, and the share of the budget that it holds is short.
+    fn hoards(&self) -> impl Future<Output = ()> + use<> {
+        let edge = &self.session.door.edge;
+        let share = if self.out.is_all_taken() {
+            self.room.is_some().then(|| edge.request_bytes().budget())
+        } else {
+            Some(edge.answer_bytes().budget())
+        };
+        let hurry = self.waits.hurried_deadline().zip(share);
+        let hurry = hurry.map(|(deadline, share)| (deadline, share.clone()));
+        async move {
+            let Some((deadline, share)) = hurry else {
+                return std::future::pending().await;
+            };
+            sleep_until(deadline).await;
+            share.runs_short().await;
+        }
     }
 
     /// Returns the time by which the client must do something; `None` while the node is working.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use annulus_cluster::overload::GRACE;
 use annulus_edge::Limits;
 
 /// Shortest idle timeout. Clients keep connections in pools, and few expect them to be closed; Redis never does by
@@ -60,6 +61,11 @@ impl Waits {
         if is_new || wait != self.wait {
             (self.wait, self.since) = (wait, now);
         }
+    }
+
+    /// Returns the time by which the client must act while memory is short; `None` if the connection holds none for it.
+    pub(super) fn hurried_deadline(&self) -> Option<Instant> {
+        matches!(self.wait, Wait::Rest | Wait::Taking).then_some(self.since + GRACE)
     }
 
     /// Returns the time by which the client must act; `None` while the node is working.

@@ -4,11 +4,9 @@ use std::time::Duration;
 
 use annulus_edge::Limits;
 
-use super::{ConfigError, refuse};
+use annulus_edge::LEAST_BYTES;
 
-/// Smallest allowed memory limit in bytes: the largest request or answer must fit, which is twice the largest value
-/// that a keyspace may allow, and some metadata.
-const LEAST_BYTES: usize = 64 << 20;
+use super::{ConfigError, refuse};
 
 /// Longest deadline of a request that the removal of tombstones allows for.
 pub(super) const LONGEST_DEADLINE: Duration = Duration::from_secs(30);

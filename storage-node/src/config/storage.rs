@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use annulus_cluster::overload::within_memory_limit;
 use annulus_cluster::rebuild::RebuildOptions;
 use annulus_cluster::slow_disk::SlowDiskRules;
 use annulus_replica::storage::free_space::FreeSpaceSteps;
@@ -85,9 +86,9 @@ impl Default for Storage {
         Self {
             engine: EngineKind::Rocksdb,
             compaction: usual.compaction,
-            memtable_bytes: usual.memtable_bytes,
-            block_cache_bytes: usual.block_cache_bytes,
-            record_cache_bytes: usual.record_cache_bytes,
+            memtable_bytes: within_memory_limit(usual.memtable_bytes >> 20),
+            block_cache_bytes: within_memory_limit(usual.block_cache_bytes >> 20),
+            record_cache_bytes: within_memory_limit(usual.record_cache_bytes >> 20),
             blob_min_bytes: usual.blob_min_bytes,
             free_space: usual.free_space,
             rebuild: Rebuild::default(),

@@ -213,7 +213,7 @@ impl Edges {
         let (own, addresses) = (sources.node.placement.node(), self.addresses);
         let for_clients = |router| {
             let marks = Marks::new(&config.name, coordinator.clone());
-            Served::for_clients(router, edge.request_bytes().clone(), marks)
+            Served::for_clients(router, edge, marks)
         };
         let mut http = http::router(edge.clone(), overview.clone(), config.console);
         if addresses.http.ip().is_loopback() {

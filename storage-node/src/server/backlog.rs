@@ -5,12 +5,12 @@
 //! nothing would slow a fast client down.
 //!
 //! But those buffers hold only bytes that the connection has received since its oldest unread frame. These bytes are
-//! its backlog. A little more than a window of it is free for each stream; for the rest, the connection needs room.
+//! its backlog. A little of it is free for each stream. For the rest, the connection needs room in the node's budget,
+//! and is not read while it finds none.
 //!
-//! Leaves to others: the number of streams (`grpc`), and ending a connection that finds no room (`listener`).
+//! Leaves to others: the number of streams (`grpc`), and ending a connection whose client stalls (`connections`).
 
 use std::collections::VecDeque;
-use std::io;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 
@@ -18,16 +18,15 @@ use axum::body::Body;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 
-use annulus_edge::request_bytes::{RequestBytes, Room};
+use annulus_cluster::overload::{Budget, Permit};
 
 /// Flow-control window of one HTTP/2 stream: bytes that may arrive before they are read.
 pub(super) const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 /// Flow-control window of one stream, as a size in memory.
 const WINDOW: usize = STREAM_WINDOW_BYTES as usize;
-/// Backlog in bytes that each stream may have without room: its window, and the headers of the frames in it.
-///
-/// Otherwise whoever takes all room would end the connections of all clients that send as fast as they may.
-const FREE_BYTES: usize = WINDOW + WINDOW / 4;
+/// Backlog in bytes that each stream may have without room, so that it goes on while others have taken all.
+const FREE_BYTES: usize = 64 << 10;
+
 /// Bytes of a stream that are read between two of its marks.
 const MARK_EVERY_BYTES: usize = 64 << 10;
 
@@ -36,8 +35,7 @@ const MARK_EVERY_BYTES: usize = 64 << 10;
 pub(super) struct Backlog(Arc<Mutex<Account>>);
 
 struct Account {
-    limit: RequestBytes,
-    room: Option<Room>,
+    room: Permit,
     /// Bytes that the connection has received.
     received: usize,
     streams: Vec<Watched>,
@@ -97,10 +95,9 @@ impl Wake for Arrival {
 
 impl Backlog {
     /// Creates the backlog of a new connection, which shares `limit` with others.
-    pub(super) fn new(limit: RequestBytes) -> Self {
+    pub(super) fn new(limit: &Budget) -> Self {
         Self(Arc::new(Mutex::new(Account {
-            limit,
-            room: None,
+            room: limit.nothing(),
             received: 0,
             streams: Vec::new(),
         })))
@@ -134,8 +131,8 @@ impl Backlog {
         }))
     }
 
-    /// Counts bytes that the connection has received, and adjusts its room. Fails if there is too little.
-    pub(super) fn receive(&self, bytes: usize) -> io::Result<()> {
+    /// Counts bytes that the connection has received, and adjusts its room. Returns whether there is enough.
+    pub(super) fn receive(&self, bytes: usize) -> bool {
         let mut guard = self.0.lock();
         let account = &mut *guard;
         let received = account.received;
@@ -148,12 +145,7 @@ impl Backlog {
         account.received += bytes;
         let free = account.streams.len().max(1) * FREE_BYTES;
         let excess = (account.received - oldest).saturating_sub(free);
-        if account.limit.hold(&mut account.room, excess, 0) {
-            return Ok(());
-        }
-        Err(io::Error::other(
-            "too much has arrived behind the unread requests of a batch stream",
-        ))
+        account.room.try_resize(excess)
     }
 }
 
@@ -185,19 +177,20 @@ impl Watched {
 
 #[cfg(test)]
 mod tests {
+    use std::io;
+
     use axum::body::BodyDataStream;
     use bytes::Bytes;
     use futures::FutureExt as _;
     use futures::channel::mpsc::{UnboundedSender, unbounded};
 
     use super::*;
-    use crate::config::Limits;
 
-    /// Size of the limit in these tests, in bytes.
-    const LIMIT: usize = 1 << 20;
+    /// Backlog that fits into the share of these tests, in bytes.
+    const LIMIT: usize = 3 << 20;
 
-    fn limit() -> RequestBytes {
-        RequestBytes::unreported(&Limits::default(), LIMIT)
+    fn limit() -> Budget {
+        Budget::new(LIMIT / 3 * 4)
     }
 
     /// A connection with one stream.
@@ -208,8 +201,8 @@ mod tests {
     }
 
     impl Connection {
-        fn new(limit: &RequestBytes) -> Self {
-            let (backlog, (client, sent)) = (Backlog::new(limit.clone()), unbounded());
+        fn new(limit: &Budget) -> Self {
+            let (backlog, (client, sent)) = (Backlog::new(limit), unbounded());
             let frames = backlog.watch(Body::from_stream(sent)).into_data_stream();
             Self {
                 backlog,
@@ -219,7 +212,7 @@ mod tests {
         }
 
         fn send(&self, bytes: usize) {
-            self.backlog.receive(bytes).unwrap();
+            assert!(self.backlog.receive(bytes));
             let frame = Bytes::from(vec![0; bytes]);
             self.client.unbounded_send(Ok(frame)).unwrap();
         }
@@ -237,25 +230,11 @@ mod tests {
         for _ in 0..WINDOW / FRAME {
             connection.send(FRAME);
         }
-        // The other bytes add up to twice the limit.
-        for _ in 0..4 * WINDOW / FRAME {
+        // The other bytes add up to more than the limit.
+        for _ in 0..8 * WINDOW / FRAME {
             assert!(connection.read());
             connection.send(FRAME);
-            connection.backlog.receive(FRAME / 4).unwrap();
-        }
-    }
-
-    #[test]
-    fn a_stream_that_fills_its_window_needs_nothing_of_the_shared_limit() {
-        const FRAME: usize = 128;
-        const FRAME_HEADER: usize = 9;
-        let limit = limit();
-        let _all = limit.take(LIMIT).unwrap();
-        let mut connection = Connection::new(&limit);
-        for sent in 0..3 * WINDOW / FRAME {
-            assert!(sent < WINDOW / FRAME || connection.read());
-            connection.backlog.receive(FRAME_HEADER).unwrap();
-            connection.send(FRAME);
+            assert!(connection.backlog.receive(FRAME / 4));
         }
     }
 
@@ -274,7 +253,7 @@ mod tests {
         assert!(kept.lock().is_some() && !connection.read());
 
         connection.send(1);
-        assert!(connection.backlog.receive(FREE_BYTES + LIMIT).is_err());
+        assert!(!connection.backlog.receive(FREE_BYTES + LIMIT));
     }
 
     #[test]
@@ -282,10 +261,10 @@ mod tests {
         let mut connection = Connection::new(&limit());
         assert!(!connection.read());
         for _ in 0..10 {
-            connection.backlog.receive(WINDOW).unwrap();
+            assert!(connection.backlog.receive(WINDOW));
         }
         connection.send(1);
-        assert!(connection.backlog.receive(FREE_BYTES + LIMIT).is_err());
+        assert!(!connection.backlog.receive(FREE_BYTES + LIMIT));
     }
 
     #[test]
@@ -293,17 +272,15 @@ mod tests {
         let limit = limit();
         let (mut first, second) = (Connection::new(&limit), Connection::new(&limit));
         first.send(1);
-        first.backlog.receive(FREE_BYTES + LIMIT - 1).unwrap();
-        second.send(WINDOW);
-        second.backlog.receive(FREE_BYTES - WINDOW).unwrap();
-        assert!(second.backlog.receive(LIMIT).is_err());
+        assert!(first.backlog.receive(FREE_BYTES + LIMIT - 1));
+        second.send(FREE_BYTES);
+        assert!(!second.backlog.receive(LIMIT));
 
         assert!(first.read() && !first.read());
-        first.backlog.receive(1).unwrap();
-        second.backlog.receive(0).unwrap();
-        assert!(!limit.is_half_free());
+        assert!(first.backlog.receive(1) && second.backlog.receive(0));
+        assert!(limit.is_short());
         drop(second.frames);
-        second.backlog.receive(1).unwrap();
-        assert!(limit.take(LIMIT).is_ok());
+        assert!(second.backlog.receive(1));
+        assert_eq!(limit.free_for_large(), LIMIT);
     }
 }

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_cluster::net::Connection;
+use annulus_cluster::overload::Budget;
 use annulus_cluster::peer::WINDOW_BYTES;
 use annulus_edge::listener::{Door, Entry, Listener, Protocol, RefusalLog, Stop};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -34,7 +35,6 @@ use crate::config::Limits;
 use crate::server::backlog::{Backlog, STREAM_WINDOW_BYTES};
 use crate::server::served::Served;
 use annulus_edge::RequestMetrics;
-use annulus_edge::request_bytes::RequestBytes;
 
 /// Interval between two pings on an HTTP/2 connection with a client.
 const PING_EVERY: Duration = Duration::from_secs(20);
@@ -72,14 +72,18 @@ pub(crate) async fn serve(
 ) {
     let protocol = listener.protocol();
     let waits = waits(protocol, &limits);
+    let served: Served = served.into();
+    let backlogs = (protocol == Protocol::Grpc).then(|| Budget::new(limits.max_request_bytes / 2));
+    let shares = served.answer_budget().into_iter().chain(&backlogs);
     let server = Arc::new(Server {
+        shares: shares.cloned().collect(),
         http: http_builder(protocol, &limits),
-        served: served.into(),
+        served,
         protocol,
         refusals: listener.refusal_log(),
         door: listener.door(),
         waits,
-        backlogs: (protocol == Protocol::Grpc).then(|| RequestBytes::new(&limits, &metrics)),
+        backlogs,
         calls: Arc::new(Calls::new(&limits, metrics.clone())),
         drain: stop.drain.clone(),
     });
@@ -101,7 +105,9 @@ struct Server {
     door: Door,
     waits: Waits,
     /// Limit on the backlogs of all connections, if the port serves batch streams.
-    backlogs: Option<RequestBytes>,
+    backlogs: Option<Budget>,
+    /// The shares of the memory budget that a client holds by taking no answers.
+    shares: Vec<Budget>,
     calls: Arc<Calls>,
     drain: CancellationToken,
 }
@@ -123,7 +129,7 @@ impl Server {
         let patience = SharedPatience::new(self.waits);
         // Encrypted connections gather by themselves.
         let gathers = is_plain && self.protocol == Protocol::Grpc;
-        let backlog = self.backlogs.clone().map(Backlog::new);
+        let backlog = self.backlogs.as_ref().map(Backlog::new);
         let socket = Socket::new(stream, patience.clone(), backlog.clone(), gathers);
         let socket = TokioIo::new(socket);
         let answering = Answering {
@@ -142,6 +148,7 @@ impl Server {
             () = self.drain.cancelled() => None,
             ended = connection.as_mut() => return report(ended),
             () = patience.overdue() => Some(LAST_WORDS),
+            () = patience.hoards(&self.shares) => return tracing::debug!("a stalled connection is closed for its memory"),
             // Plain connections of clients may finish their requests when encryption becomes mandatory.
             () = self.door.closes_to_plain(), if is_plain => of_nodes.or(Some(LAST_REQUESTS)),
             // Whoever has a leaked certificate must not keep its connection by never ending a request.

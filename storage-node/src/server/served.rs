@@ -14,6 +14,7 @@ use tower::ServiceExt as _;
 use super::grpc::framing::PREFIX_BYTES;
 use super::grpc::{KeyValueCalls, parts};
 use super::reflection::{MAX_OPEN_MESSAGE_BYTES, read_ahead};
+use annulus_cluster::overload::Budget;
 use annulus_edge::answer_bytes::AnswerPlaces;
 use annulus_edge::client_edge::ClientEdge;
 use annulus_edge::headers::Marks;
@@ -58,6 +59,7 @@ pub(crate) struct Served {
 
 struct OfClients {
     bytes: RequestBytes,
+    answers: Budget,
     marks: Marks,
 }
 
@@ -116,11 +118,24 @@ impl From<Router> for Served {
 
 impl Served {
     /// Serves clients: the bytes of their requests are counted, and each answer names the node that gave it.
-    pub(crate) fn for_clients(router: Router, bytes: RequestBytes, marks: Marks) -> Self {
+    pub(crate) fn for_clients(router: Router, edge: &ClientEdge, marks: Marks) -> Self {
+        let (bytes, answers) = (
+            edge.request_bytes().clone(),
+            edge.answer_bytes().budget().clone(),
+        );
         Self {
-            clients: Some(Arc::new(OfClients { bytes, marks })),
+            clients: Some(Arc::new(OfClients {
+                bytes,
+                answers,
+                marks,
+            })),
             ..Self::from(router)
         }
+    }
+
+    /// Returns the share of the memory budget for responses, if clients are served.
+    pub(super) fn answer_budget(&self) -> Option<&Budget> {
+        self.clients.as_ref().map(|clients| &clients.answers)
     }
 
     /// Serves gRPC: calls of `KeyValue` are answered by this service, which the router must have, too. Calls of clients

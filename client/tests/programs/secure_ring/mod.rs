@@ -22,6 +22,7 @@ mod calls;
 mod certificates;
 mod openssl;
 mod ring;
+mod small_container;
 mod strangers;
 mod users;
 mod variables;

@@ -199,6 +199,7 @@ impl Faults {
             Fault::Wipe => self.lose_disk(at),
             Fault::Destroy => self.destroy(at, chance),
             Fault::Forget => self.forget(at, chance).await,
+            Fault::OldDisk if chance.hits(500) => self.roll_back(at, chance).await,
             Fault::OldDisk => self.restore_disk(at),
             Fault::Twin => self.run_twice(at).await,
             Fault::NewEpoch => self.begin_epoch(&node).await,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use annulus_node::simulation::{Chance, SimNode, SyncTakes};
+use annulus_node::simulation::{Chance, SimNode, Snapshot, SyncTakes};
 use annulus_ring::{PartitionId, Placement, Stage};
 use tokio::time::{Duration, Instant, sleep, timeout};
 
@@ -16,8 +16,8 @@ use crate::simulation::plan::Fault;
 /// Number of attempts to restore lost records.
 const ATTEMPTS: usize = 500;
 
-/// Smallest age of a snapshot that is restored. The other nodes may have forgotten the last seconds of what they knew
-/// about this disk if they were restarted.
+/// Smallest age of a snapshot that is restored beside other faults, which may keep away the only witnesses of the last
+/// moments. [`Faults::roll_back`] takes disks back by less.
 const YOUNGEST_SNAPSHOT: Duration = Duration::from_secs(20);
 
 /// Time for which a node is down when its disk is restored, in which the other nodes hear from each other.
@@ -117,11 +117,36 @@ impl Faults {
             self.snapshots.insert(at, (made, snapshot));
             return;
         }
-        self.note(&format!(
-            "{}'s disk is restored from {} s ago",
-            node.name(),
-            made.elapsed().as_secs()
-        ));
+        self.restore(at, made, snapshot);
+    }
+
+    /// Takes a disk back by moments, while another node may miss the writes of that time. The rest are there as witnesses.
+    pub(crate) async fn roll_back(&mut self, at: usize, chance: &Chance) {
+        let (node, nobody) = (self.nodes()[at].clone(), self.nodes().len());
+        if !self.may_lose() {
+            return;
+        }
+        self.heal_all_but(nobody).await;
+        sleep(KNOWN_AFTER).await;
+        if !node.vouches() || !self.may_lose() {
+            return;
+        }
+        let away = chance.index(nobody);
+        if away != at {
+            self.nodes()[away].crash();
+        }
+        let (made, snapshot) = (Instant::now(), node.snapshot());
+        sleep(Duration::from_millis(1 << chance.index(11))).await;
+        self.restore(at, made, snapshot);
+        sleep(RESTORING_TAKES).await;
+        self.heal_all_but(nobody).await;
+        sleep(KNOWN_AFTER).await;
+    }
+
+    fn restore(&mut self, at: usize, made: Instant, snapshot: Snapshot) {
+        let node = self.nodes()[at].clone();
+        let (name, age) = (node.name(), made.elapsed());
+        self.note(&format!("{name}'s disk is restored from {age:?} ago"));
         node.crash();
         node.restore(snapshot);
         self.arena.invariants.restored(node.id());

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_causality::RECENT_REQUESTS_MAX;
+use annulus_causality::{RECENT_REQUESTS_MAX, RequestId};
 use annulus_node::simulation::{Mistake, SimNode, Terms, Way};
 use annulus_proto::model::{ErrorCode, Key, KeyspaceName, Outcome};
 use annulus_ring::NodeIndex;
@@ -14,7 +14,9 @@ use futures::future::join;
 use tokio::time::sleep;
 
 use crate::simulation::plan::Plan;
+use crate::simulation::replaced;
 use crate::simulation::run::{arena, begin, in_simulation};
+use crate::simulation::two_losses::HEARD;
 
 /// Returns the values that the key has in the end, after `newer` writes that each replace what a read shows.
 fn values_after(keyspace: &KeyspaceName, newer: usize, mistake: Option<Mistake>) -> Vec<Bytes> {
@@ -109,4 +111,79 @@ fn a_second_try_without_a_date_is_found() {
         let values = values_after(&keyspace, 9, Some(Mistake::SecondTryIsNew));
         assert!(values.contains(&"first".into()), "{keyspace}: {values:?}");
     }
+}
+
+/// A client makes a request with an id and without an age, others write, all nodes restart, and the client repeats the
+/// request at each node. `None`: it is a delete, which finds nothing. Returns whether the others' value is still all there is.
+fn is_unharmed_by_repeats(
+    first: Option<&'static str>,
+    newer: usize,
+    mistake: Option<Mistake>,
+) -> bool {
+    let plan = Plan::three_at_rest(mistake);
+    in_simulation(&plan, async {
+        let arena = arena(&plan);
+        begin(&plan, &arena).await;
+        sleep(HEARD).await;
+        let (nodes, key) = (arena.cluster.nodes(), Key::new("k").unwrap());
+        let (client, sequence, usual) = (7, 1, replaced::terms());
+        let named = Terms {
+            request_id: Some(RequestId { client, sequence }),
+            ..replaced::terms()
+        };
+        let mut is_unharmed = true;
+        for space in [KeyspaceName::data(), KeyspaceName::kv()] {
+            let ask = async |node: &SimNode| match first {
+                Some(value) => node.put(&space, &key, value.into(), &named).await,
+                None => node.delete(&space, &key, &named).await,
+            };
+            let read = async || nodes[0].get(&space, &key, &usual).await.unwrap().state;
+            nodes[2].crash(); // it misses all of this
+            ask(&nodes[0]).await.unwrap();
+            for _ in 0..newer {
+                let context = read().await.context();
+                let terms = Terms {
+                    context,
+                    ..replaced::terms()
+                };
+                let written = nodes[0].put(&space, &key, "newer".into(), &terms);
+                written.await.unwrap();
+            }
+            for node in nodes {
+                node.crash();
+                node.start().await.unwrap();
+            }
+            sleep(HEARD).await;
+            for node in nodes.iter().rev() {
+                let refusal = ask(node).await.err().map(|error| error.outcome);
+                assert_ne!(refusal, Some(Outcome::Rejected));
+            }
+            let state = read().await;
+            let values = state.live(0).filter_map(|sibling| sibling.value(0));
+            is_unharmed &= values.eq(["newer"].iter());
+        }
+        is_unharmed
+    })
+}
+
+#[test]
+fn a_request_that_is_repeated_without_its_age_takes_effect_once() {
+    for first in [Some("first"), None] {
+        for newer in [1, 8, 30] {
+            assert!(
+                is_unharmed_by_repeats(first, newer, None),
+                "{first:?}, {newer}"
+            );
+        }
+    }
+}
+
+#[test]
+fn owners_that_forget_a_request_are_found() {
+    let (put, delete) = (
+        Mistake::RequestIdsForgotten,
+        Mistake::RetriedDeleteLeavesNothing,
+    );
+    assert!(!is_unharmed_by_repeats(Some("first"), 8, Some(put)));
+    assert!(!is_unharmed_by_repeats(None, 1, Some(delete)));
 }

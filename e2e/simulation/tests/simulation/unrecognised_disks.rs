@@ -159,3 +159,44 @@ fn a_snapshot_does_not_put_a_node_in_doubt_that_has_joined_again_with_a_new_data
         assert!(vnodes.iter().all(|it| it.rebuilding.is_none()));
     });
 }
+
+/// A node writes while the third is down, and its disk at once goes back to the moment before. Returns what a quorum of
+/// these two reads then, if it answers, and what all hold in the end.
+fn values_after_a_rollback(mistake: Option<Mistake>) -> (Option<usize>, BTreeSet<Bytes>) {
+    let plan = Plan::three_at_rest(mistake);
+    in_simulation(&plan, async {
+        let arena = arena(&plan);
+        begin(&plan, &arena).await;
+        let [older, witness, away] = arena.cluster.nodes() else {
+            panic!("the plan has three nodes");
+        };
+        sleep(HEARD).await;
+        away.crash();
+        let snapshot = older.snapshot();
+        write(older, "acknowledged", Consistency::Quorum).await;
+        arena.invariants.restored(older.id());
+        restore(older, snapshot).await;
+        sleep(Duration::from_secs(4)).await;
+        cut_off(&arena, witness, &[older.clone(), away.clone()]);
+        start(away).await;
+        sleep(HEARD).await;
+        let (space, key) = key();
+        let found = away.get(&space, &key, &at(Consistency::Quorum)).await;
+        arena.cluster.network().open_all();
+        sleep(2 * AMPLE).await;
+        let found = found.ok().map(|found| found.state.siblings().len());
+        (found, read(older).await)
+    })
+}
+
+#[test]
+fn a_disk_that_goes_back_by_one_write_counts_in_no_quorum() {
+    let all = BTreeSet::from([Bytes::from("acknowledged")]);
+    assert_eq!(values_after_a_rollback(None), (None, all));
+    let (found, _) = values_after_a_rollback(Some(Mistake::OwnCopyUnwitnessed));
+    assert_eq!(
+        found,
+        Some(0),
+        "without a witness the read misses the write"
+    );
+}

@@ -8,11 +8,13 @@
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+use crate::overload::{Budget, Permit, within_memory_limit};
+
 /// Most bytes of such values at a node.
 const MOST_BYTES: u32 = 16 << 20;
 
-/// Most bytes of members that reads by names have collected: what two of the largest reads take.
-const MOST_COLLECTED_BYTES: usize = 128 << 20;
+/// Share of the memory budget for the members that reads by names have collected, in MiB. Two of the largest reads fit.
+const COLLECTED_MIB: usize = 172;
 
 /// Largest value that needs no room, in bytes. The limit on concurrent requests bounds these.
 const SMALL: usize = 32 << 10;
@@ -21,7 +23,7 @@ const SMALL: usize = 32 << 10;
 #[derive(Debug)]
 pub(super) struct WaitingValues {
     single: Semaphore,
-    collected: Semaphore,
+    collected: Budget,
 }
 
 /// Room of one read; released when it is dropped.
@@ -31,7 +33,7 @@ impl WaitingValues {
     pub(super) fn new() -> Self {
         Self {
             single: Semaphore::new(MOST_BYTES as usize),
-            collected: Semaphore::new(MOST_COLLECTED_BYTES),
+            collected: Budget::new(within_memory_limit(COLLECTED_MIB)),
         }
     }
 
@@ -51,20 +53,8 @@ impl WaitingValues {
     }
 
     /// Returns whether a read may keep members of this size together, and extends its room to that.
-    pub(super) fn may_collect<'a>(&'a self, bytes: usize, room: &mut Room<'a>) -> bool {
-        if bytes <= SMALL {
-            return true;
-        }
-        let has = room.as_ref().map_or(0, SemaphorePermit::num_permits);
-        let more = u32::try_from(bytes.saturating_sub(has)).unwrap_or(u32::MAX);
-        let Ok(more) = self.collected.try_acquire_many(more) else {
-            return false;
-        };
-        match room {
-            Some(room) => room.merge(more),
-            None => *room = Some(more),
-        }
-        true
+    pub(super) fn may_collect(&self, bytes: usize, room: &mut Option<Permit>) -> bool {
+        bytes <= SMALL || (room.get_or_insert_with(|| self.collected.nothing())).try_resize(bytes)
     }
 }
 
@@ -82,13 +72,14 @@ mod tests {
     #[test]
     fn collected_members_count_until_their_read_ends() {
         let (values, mut room) = (WaitingValues::new(), None);
-        for bytes in [SMALL + 1, MOST_COLLECTED_BYTES] {
+        let most = values.collected.free_for_large();
+        for bytes in [SMALL + 1, most] {
             assert!(values.may_collect(bytes, &mut room));
         }
         assert!(values.may_collect(SMALL, &mut None) && !values.may_collect(SMALL + 1, &mut None));
         assert!(values.may_keep(SMALL + 1, &mut None));
         drop(room);
-        assert!(values.may_collect(MOST_COLLECTED_BYTES, &mut None));
+        assert!(values.may_collect(most, &mut None));
     }
 
     #[test]

@@ -20,6 +20,7 @@
 //! `antientropy`, `rebuild`, `reaping`).
 
 mod background;
+mod budget;
 mod limit;
 mod metrics;
 mod rate_limiter;
@@ -38,6 +39,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 
 use self::background::Shares;
+pub use self::budget::{Budget, GRACE, Permit, within_memory_limit};
 pub use self::limit::Bounds;
 use self::limit::ConcurrencyLimit;
 use self::metrics::OverloadMetrics;

@@ -113,10 +113,15 @@ impl Patience {
             Silence::Idle => self.waits.idle,
         };
         let silent = silent.map(|wait| self.since + wait);
-        let offered = (self.offered > 0).then_some(self.round.began);
-        let untaken = [offered, self.blocked].into_iter().flatten().min();
-        let taking = untaken.zip(self.waits.taking).map(|(at, wait)| at + wait);
+        let taking = self.untaken_since().zip(self.waits.taking);
+        let taking = taking.map(|(at, wait)| at + wait);
         [silent, taking].into_iter().flatten().min()
+    }
+
+    /// Returns since when the client has taken nothing of an answer that is ready; `None`: there is none.
+    pub(super) fn untaken_since(&self) -> Option<Instant> {
+        let offered = (self.offered > 0).then_some(self.round.began);
+        [offered, self.blocked].into_iter().flatten().min()
     }
 
     /// Records that bytes arrived.

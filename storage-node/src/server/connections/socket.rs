@@ -10,10 +10,12 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use annulus_cluster::net::Connection;
+use annulus_cluster::overload::{Budget, GRACE};
 use annulus_tls::Gathering;
+use futures::future::{pending, select_all};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, Sleep, sleep};
 
 use super::patience::{Patience, Waits};
 use crate::server::backlog::Backlog;
@@ -22,6 +24,9 @@ use crate::server::backlog::Backlog;
 const LOOK_EVERY: Duration = Duration::from_secs(30);
 /// Size of the buffer for bytes that are read and thrown away.
 const DISCARDED_AT_ONCE: usize = 8 << 10;
+
+/// Pause of a connection whose backlog finds no room.
+const ROOM_EVERY: Duration = Duration::from_millis(20);
 
 /// Timeouts of a connection, shared by its socket, its requests and their answers.
 #[derive(Debug, Clone)]
@@ -35,6 +40,22 @@ impl SharedPatience {
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Patience> {
         self.0.lock()
+    }
+
+    /// Waits until the client has taken no answer for a while, and one of these shares of the budget is short.
+    pub(super) async fn hoards(&self, shares: &[Budget]) {
+        if shares.is_empty() {
+            return pending().await;
+        }
+        loop {
+            select_all(shares.iter().map(|share| Box::pin(share.runs_short()))).await;
+            let (untaken, now) = (self.lock().untaken_since(), Instant::now());
+            let due = untaken.unwrap_or(now) + GRACE;
+            if due <= now {
+                return;
+            }
+            sleep(due - now).await;
+        }
     }
 
     /// Resolves once the client has exceeded a timeout. Must be polled by the task that drives the connection, after
@@ -65,6 +86,8 @@ pub(super) struct Socket {
     stream: Gathering<Connection>,
     patience: SharedPatience,
     backlog: Option<Backlog>,
+    /// Ends when the connection looks for room for its backlog again; `None`: it has enough.
+    pause: Option<Pin<Box<Sleep>>>,
     is_blocked: bool,
     end: End,
 }
@@ -79,8 +102,8 @@ enum End {
 }
 
 impl Socket {
-    /// Wraps a connection. `gathers`: it carries HTTP/2, whose frames are not gathered yet. Reading fails once
-    /// `backlog` is too large.
+    /// Wraps a connection. `gathers`: it carries HTTP/2, whose frames are not gathered yet. It is not read while
+    /// `backlog` finds no room.
     pub(super) fn new(
         stream: Connection,
         patience: SharedPatience,
@@ -91,6 +114,7 @@ impl Socket {
             stream: Gathering::new(stream, gathers),
             patience,
             backlog,
+            pause: None,
             is_blocked: false,
             end: End::NotYet,
         }
@@ -103,6 +127,11 @@ impl Socket {
             self.patience.lock().block(since);
         }
         written
+    }
+
+    fn count_backlog(&mut self, bytes: usize) {
+        let has_room = self.backlog.as_ref().is_none_or(|it| it.receive(bytes));
+        self.pause = (!has_room).then(|| Box::pin(sleep(ROOM_EVERY)));
     }
 
     /// Reads and throws away bytes until the client closes its side, or reading fails.
@@ -125,14 +154,16 @@ impl AsyncRead for Socket {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+        while let Some(pause) = &mut this.pause {
+            ready!(pause.as_mut().poll(context));
+            this.count_backlog(0);
+        }
         let before = buffer.filled().len();
         ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
         let new = &buffer.filled()[before..];
         if !new.is_empty() {
             this.patience.lock().receive(new, Instant::now());
-            if let Some(backlog) = &this.backlog {
-                backlog.receive(new.len())?;
-            }
+            this.count_backlog(new.len());
         }
         Poll::Ready(Ok(()))
     }

@@ -75,7 +75,7 @@ async fn until_unknown(edge: ClientEdge) {
 }
 
 /// A request, and the memory reserved for its bytes or the reason why there is none.
-type Taken = (pb::BatchRequest, Result<Option<Room>, RequestError>);
+type Taken = (pb::BatchRequest, Result<Room, RequestError>);
 
 /// Reserves room for a request's bytes. The stream is not read further while this waits.
 async fn find_room(
@@ -88,10 +88,10 @@ async fn find_room(
         room: arriving,
     } = request?;
     let room = if request.timeout_ms == 0 {
-        Ok(bytes.wait_for(length).await)
+        Ok(bytes.budget().take(length).await)
     } else {
         let taken = bytes.take(length);
-        taken.map(Some).map_err(|body| body.refused)
+        taken.map_err(|body| body.refused)
     };
     drop(arriving);
     Ok((request, room))
@@ -202,13 +202,13 @@ mod tests {
         let (bytes, unfinished) = (limit(), limit());
         let _taken = take_padded(&bytes, &unfinished).await;
         assert!(!bytes.is_half_free());
-        assert!(unfinished.take(LIMIT).is_ok());
+        assert!(unfinished.is_half_free());
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_request_that_waits_for_room_still_counts_as_arriving() {
         let (bytes, unfinished) = (limit(), limit());
-        let _all = bytes.take(LIMIT).unwrap();
+        let _all = bytes.take(LIMIT / 2).unwrap();
         let mut taking = Box::pin(take_padded(&bytes, &unfinished));
         assert!(timeout(Duration::from_secs(1), &mut taking).await.is_err());
         assert!(!unfinished.is_half_free());

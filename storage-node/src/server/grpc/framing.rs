@@ -18,10 +18,9 @@ use http::HeaderMap;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use prost::Message;
-use tokio::time::timeout;
 use tonic::{Code, Status};
 
-use annulus_edge::request_bytes::{RequestBytes, Room, too_late};
+use annulus_edge::request_bytes::{RequestBytes, Room};
 
 /// Size of what gRPC puts before a message: a flag, and the message's length in four bytes.
 pub(in crate::server) const PREFIX_BYTES: usize = 5;
@@ -116,13 +115,16 @@ impl Reader {
             return Ok((self.rest.split_to(length), None));
         }
         let room = if length > NEGLIGIBLE_BYTES {
-            self.unfinished.wait_for(length).await
+            Some(self.unfinished.budget().take(length).await)
         } else {
             None
         };
-        let within = self.unfinished.read_timeout();
-        let gathered = timeout(within, self.gather(length)).await;
-        Ok((gathered.map_err(|_| write_status(&too_late()))??, room))
+        let overdue = self.unfinished.overdue();
+        tokio::select! {
+            biased;
+            gathered = self.gather(length) => Ok((gathered?, room)),
+            error = overdue => Err(write_status(&error)),
+        }
     }
 
     async fn gather(&mut self, length: usize) -> Result<Bytes, Status> {
@@ -289,7 +291,7 @@ mod tests {
             began.elapsed()
         };
         let (first, second) = tokio::join!(biased; given_up_after(), given_up_after());
-        let within = bytes.read_timeout();
+        let within = annulus_cluster::overload::GRACE;
         assert_eq!((first, second), (within, 2 * within));
     }
 }

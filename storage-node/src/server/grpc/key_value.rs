@@ -31,13 +31,13 @@ pub(crate) struct KeyValueService {
     drain: CancellationToken,
     /// Limit on the messages of all batch streams that are still arriving.
     unfinished: RequestBytes,
-    /// Free places for batch streams. Each may have a window of unread data that no other limit counts.
+    /// Free places for batch streams.
     places: Arc<Semaphore>,
 }
 
 impl KeyValueService {
     pub(super) fn new(edge: ClientEdge, drain: CancellationToken) -> Self {
-        let bytes = edge.limits().max_request_bytes / 2;
+        let bytes = edge.limits().max_request_bytes / 4;
         let unfinished = edge.request_bytes().apart(edge.limits(), bytes);
         let places = Arc::new(Semaphore::new(edge.limits().max_batch_streams));
         Self {
