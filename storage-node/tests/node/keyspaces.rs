@@ -120,8 +120,8 @@ async fn a_deleted_one_leaves_all_disks_and_does_not_come_back_with_its_name() {
     delete_at_last(&ring, 1).await;
     assert_eq!(ring.send(1, "DELETE", ORDERS, "").await.status, 404);
     until(async || ring.get(0, ORDER).await.status == 400).await;
-    make_at_last(&ring, 1, json!({"conflict": "siblings"})).await;
     ring.restart(2).await;
+    make_at_last(&ring, 1, json!({"conflict": "siblings"})).await;
     for node in 0..3 {
         let path = "/v1/keyspaces/orders/kv/1?r=all";
         until(async || ring.get(node, path).await.status == 404).await;
@@ -188,6 +188,7 @@ async fn a_configuration_makes_the_first_ones_and_changes_none() {
     assert_eq!(ring.get(0, ORDERS).await.body["conflict"], "lww");
     ring.stop(0).await;
     ring.reconfigure(0, configure("{conflict: siblings}"));
+    std::fs::remove_file(ring.data_dir(0).join("keyspaces.json")).unwrap();
     ring.restart(0).await;
     assert_eq!(ring.get(0, ORDERS).await.body["conflict"], "lww");
     assert_eq!(ring.send(0, "DELETE", ORDERS, "").await.status, 204);
@@ -301,7 +302,7 @@ async fn nodes_that_leave_do_not_say_that_the_rules_are_as_wanted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_name_is_not_used_again_while_a_quorum_may_serve_the_deleted_one() {
+async fn a_name_is_not_used_again_while_a_node_may_serve_the_deleted_one() {
     let mut ring = Cluster::start(5, EngineKind::Rocksdb).await;
     make_at_last(&ring, 0, json!({})).await;
     ring.stop(3).await;
@@ -311,6 +312,9 @@ async fn a_name_is_not_used_again_while_a_quorum_may_serve_the_deleted_one() {
     assert_eq!(refused.code(), "quorum_unavailable", "{refused:?}");
     until(async || ring.send(0, "PUT", "/v1/keyspaces/new", "{}").await.status < 300).await;
     ring.restart(3).await;
+    let refused = ring.send(0, "PUT", ORDERS, "{}").await;
+    assert_eq!(refused.code(), "quorum_unavailable", "{refused:?}");
+    ring.restart(4).await;
     make_at_last(&ring, 0, json!({})).await;
 }
 

@@ -274,13 +274,11 @@ async fn a_node_compares_nothing_with_the_other_site_before_it_knows_the_keyspac
     let mut two = two.await;
     two.until_even().await;
     let ring = &mut two.clusters[0];
-    // In the first epoch it would take the keyspaces of its configuration.
-    let second = ring.next_placement(|_, _| {}).await;
-    ring.install(0, &second).await;
     for node in 0..3 {
         ring.stop(node).await;
     }
     std::fs::remove_file(ring.data_dir(0).join("keyspaces.json")).unwrap();
+    std::fs::remove_dir_all(ring.data_dir(0).join("rocksdb")).unwrap();
     ring.start_again(0).await.unwrap();
     tokio::time::sleep(Duration::from_secs(8)).await; // paced: it finds itself alone, and could compare
     assert!(figure(ring, 0, "lag_seconds").await > 0.0);

@@ -94,7 +94,11 @@ enum Attempt {
 
 impl Agreement {
     /// Starts with the record that was read from disk.
-    pub fn new(parts: &NodeParts, settings: AgreementSettings, record: Record) -> Self {
+    pub fn new(parts: &NodeParts, settings: AgreementSettings, mut record: Record) -> Self {
+        let copy = parts.replica.copy_of_keyspaces();
+        if let Some(copy) = copy.and_then(|copy| serde_json::from_slice(&copy).ok()) {
+            record.learn(&copy);
+        }
         let document = record.document.clone();
         let agreement = Self(Arc::new(Inner {
             parts: parts.clone(),
@@ -403,9 +407,34 @@ impl Agreement {
         let is_new = next.document != held.document;
         *held = next;
         if let Some(document) = held.document.as_ref().filter(|_| is_new) {
+            self.copy_to_database(document).await;
             self.put_in_use(document);
         }
         Ok(answer)
+    }
+
+    /// Stores the document with the data that it describes, so that it outlasts the loss of its file.
+    async fn copy_to_database(&self, document: &Document) {
+        let copied = self.0.parts.replica.copy_keyspaces(document.text().into());
+        if let Err(error) = copied.await {
+            tracing::warn!(%error, "the database has no copy of the latest keyspaces");
+        }
+    }
+
+    /// Writes the document to the file and the database, if one of them has lacked it since the start.
+    pub(super) async fn mend_copies(&self) {
+        let (record, storage) = (self.0.record.lock().await, &self.0.settings.storage);
+        if storage.read().await.is_ok_and(|stored| stored != *record)
+            && let Err(error) = storage.write(&record).await
+        {
+            tracing::warn!(%error, "the keyspaces can't be written");
+        }
+        let copy = self.0.parts.replica.copy_of_keyspaces();
+        if let Some(document) = &record.document
+            && copy.is_none_or(|copy| copy != document.text())
+        {
+            self.copy_to_database(document).await;
+        }
     }
 
     fn put_in_use(&self, document: &Document) {

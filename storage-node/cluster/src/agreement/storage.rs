@@ -23,9 +23,9 @@ pub enum VoteStorageError {
     /// The file system reported an error.
     #[error(transparent)]
     Io(#[from] FileError),
-    /// The file is damaged. After its removal, the node gets the document from another node, but its vote is lost.
+    /// The file is damaged. After its removal, the node has the document from its database, but its vote is lost.
     #[error(
-        "{} can't be read: {reason}; if the ring has other nodes that run, remove it: this node is then told the keyspaces",
+        "{} can't be read: {reason}; remove it: this node then takes the keyspaces from its database, or from other nodes",
         path.display()
     )]
     Damaged {

@@ -1,9 +1,8 @@
 //! Keeps the documents of a ring's nodes in step: creates the first one, fetches newer ones from other nodes, updates
 //! the voters to the ring's nodes, and completes changes that were abandoned.
 //!
-//! The nodes of a new ring create the first document from their configurations. Where those differ, one of them is used
-//! everywhere. Any other node has no keyspaces, and serves none, until another node has sent it the document, or more
-//! than half of the nodes have said that they have none, among them an owner of each partition.
+//! The first document is created once: by the member with the lowest id, from its configuration, when all other members
+//! have said that they have none. Until a node has a document, it serves no keyspace.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +12,7 @@ use annulus_proto::model::{ErrorCode, KeyspaceName, RequestError};
 use annulus_replica::keyspace::Keyspace;
 use annulus_replica::keyspace::change::{Change, Ring};
 use annulus_replica::keyspace::document::Document;
-use annulus_ring::{NodeId, Placement, RingEpoch, partitions_below};
+use annulus_ring::{NodeId, Placement};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -202,16 +201,15 @@ impl Agreement {
         ))
     }
 
-    /// Sends the document to all nodes, and fails if those that may lack it are a majority of some partition's owners.
-    /// They would acknowledge writes into a deleted keyspace, whose clients mean the new one of the same name.
+    /// Sends the document to all nodes, and fails if one may lack it. That one would acknowledge writes with `w=one` into a
+    /// deleted keyspace, whose clients mean the new one of the same name.
     pub(super) async fn spread_deletion(
         &self,
         placement: &Placement,
         deadline: Instant,
     ) -> Result<(), RequestError> {
         let (ids, names) = self.silent_nodes(placement, deadline).await;
-        let half = |owners: usize| owners.div_ceil(2);
-        if partitions_below(placement, &ids, half).next().is_none() {
+        if ids.is_empty() {
             return Ok(());
         }
         let message = format!(
@@ -262,10 +260,9 @@ impl Agreement {
                     ASK_EVERY
                 }
                 (Some(held), Some(document)) => {
-                    // A node that has just created the first document asks too, since another node may have created a
-                    // different one.
                     if !std::mem::replace(&mut has_asked, true) {
                         self.spread(self.0.parts.clock.now() + SHARE_TIMEOUT).await;
+                        self.mend_copies().await;
                     }
                     self.follow_others(&membership, &document).await;
                     self.follow_members(&held, &document).await;
@@ -291,8 +288,9 @@ impl Agreement {
         let own = parts.placement.node();
         let others: Vec<_> = others(placement, own).collect();
         let have_none = self.share_with_all(others, until).await;
-        let begins = placement.epoch() == RingEpoch::FIRST && placement.index_of(own).is_some();
-        if self.document().is_none() && (begins || ring_has_none(placement, &have_none)) {
+        let members = || placement.nodes().iter().map(|node| node.id);
+        let founds = members().min() == Some(own) && members().all(|it| have_none.contains(&it));
+        if founds && self.document().is_none() {
             let voters = Ring::of(placement, self.0.settings.levels).staying;
             let first = Document::first(voters, self.0.settings.configured.iter().cloned());
             if let Err(error) = self.learn(first).await {
@@ -337,16 +335,6 @@ impl Agreement {
         }
         begun
     }
-}
-
-/// Returns whether a ring has no document, if these nodes have none.
-///
-/// A majority does not show that, because it may consist of nodes that have just been added.
-fn ring_has_none(placement: &Placement, have_none: &BTreeSet<NodeId>) -> bool {
-    let nodes = placement.nodes().iter().map(|node| node.id);
-    let silent: Vec<_> = nodes.filter(|node| !have_none.contains(node)).collect();
-    2 * silent.len() < placement.nodes().len()
-        && partitions_below(placement, &silent, |_| 1).next().is_none()
 }
 
 /// Returns the other nodes of a placement, starting with those after this one.

@@ -103,11 +103,8 @@ impl Document {
     }
 
     /// Returns whether a node that holds the other document should replace it by this one, because this one is later.
-    /// Two documents have the same version only if nodes founded a ring with different configurations; this rule then
-    /// makes all nodes choose the same one.
     pub fn replaces(&self, held: &Self) -> bool {
         self.version > held.version
-            || (self.version == held.version && self != held && self.text() > held.text())
     }
 
     /// Returns all keyspaces with the names that users gave them.
@@ -168,13 +165,6 @@ mod tests {
         let (_, carts) = document.entries().next().unwrap();
         let refused = carts.keyspace(KeyspaceName::new("carts").unwrap(), Levels::QUORUM);
         assert!(refused.unwrap_err().contains("later"));
-    }
-
-    #[test]
-    fn of_two_first_documents_one_counts_everywhere() {
-        let (one, other) = (first(&["a"]), first(&["b"]));
-        assert_ne!(one.replaces(&other), other.replaces(&one));
-        assert!(!one.replaces(&one.clone()));
     }
 
     #[test]

@@ -7,6 +7,7 @@ mod beside;
 mod changes;
 mod condition;
 mod joined;
+mod keyspaces;
 mod listing;
 mod mistaken;
 mod position;

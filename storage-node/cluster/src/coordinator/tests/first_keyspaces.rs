@@ -1,51 +1,67 @@
-//! New nodes that have no document of keyspaces, and do not reach the node that has the ring's.
+//! The first document of keyspaces is created once.
 
 use std::sync::Arc;
 
 use annulus_causality::ContextKey;
+use annulus_proto::model::KeyspaceName;
 use annulus_replica::entropy::SystemRandomness;
-use annulus_replica::keyspace::Levels;
+use annulus_replica::keyspace::{KeyspaceRules, Levels};
 use annulus_replica::storage::DataDir;
-use annulus_ring::{Placement, PlacementDocument};
+use tempfile::TempDir;
 
 use super::cluster::{Cluster, Fault};
 use super::hints::until;
+use super::node::TestNode;
 use crate::agreement::{Agreement, AgreementSettings, Record, VoteStorage};
-use crate::placement::examples::document_of;
 
-/// Checks that the second node creates no document while the first one is silent, but does once that says it has none.
-async fn waits_for_the_first_node(nodes: u16, document: PlacementDocument) {
-    let cluster = Cluster::start_without_placement(nodes).await;
-    let node = &cluster.nodes[1];
-    let placement = Placement::try_from(document).unwrap();
-    node.placement.install(placement).await.unwrap();
-    cluster.fail(0, Fault::Hangs);
+/// Starts a node's part in the agreement, without a file of keyspaces, and with this keyspace in its configuration.
+fn agree(node: &TestNode, configured: &str) -> (Agreement, TempDir) {
     let directory = tempfile::tempdir().unwrap();
     let data_dir = DataDir::open(directory.path(), &SystemRandomness).unwrap();
     let settings = AgreementSettings {
         storage: VoteStorage::DataDir(Arc::new(data_dir)),
-        configured: Vec::new(),
+        configured: vec![(
+            KeyspaceName::new(configured).unwrap(),
+            KeyspaceRules::default(),
+        )],
         levels: Levels::QUORUM,
         secret: ContextKey::new([7; 32]),
     };
     let agreement = Agreement::new(&node.parts, settings, Record::default());
-    tokio::spawn(agreement.clone().run(node.components.membership.clone()));
-    cluster.until_stuck(2).await;
-    assert!(agreement.list().is_err(), "it has made up the keyspaces");
+    (agreement, directory)
+}
+
+fn has(agreement: &Agreement, name: &str) -> bool {
+    let name = KeyspaceName::new(name).unwrap();
+    agreement.listed(&name).is_ok()
+}
+
+#[tokio::test]
+async fn only_the_first_member_founds_and_only_when_no_other_may_have_keyspaces() {
+    let cluster = Cluster::start(3).await;
+    cluster.fail(2, Fault::Hangs);
+    let [first, second] = [0, 1].map(|at| {
+        let node = &cluster.nodes[at];
+        let (agreement, directory) = agree(node, "configured");
+        tokio::spawn(agreement.clone().run(node.components.membership.clone()));
+        (agreement, directory)
+    });
+    cluster.until_stuck(4).await;
+    assert!(first.0.list().is_err(), "it has made up the keyspaces");
+
     cluster.heal();
-    until("it has keyspaces", async || agreement.list().is_ok()).await;
+    until("it has keyspaces", async || has(&first.0, "configured")).await;
+    assert!(second.0.list().is_err(), "it must be told them");
 }
 
 #[tokio::test]
-async fn new_nodes_that_outnumber_the_owners_do_not_create_keyspaces_without_them() {
-    let grown = PlacementDocument {
-        nodes: document_of(3, 2).nodes,
-        ..document_of(1, 2)
-    };
-    waits_for_the_first_node(3, grown).await;
-}
+async fn a_node_without_the_file_keeps_the_keyspaces_of_its_data() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    let (founder, _directory) = agree(node, "orders");
+    tokio::spawn(founder.clone().run(node.components.membership.clone()));
+    until("it has keyspaces", async || has(&founder, "orders")).await;
 
-#[tokio::test]
-async fn a_node_outside_of_the_first_placement_does_not_create_keyspaces_by_itself() {
-    waits_for_the_first_node(2, document_of(1, 1)).await;
+    let (restarted, _directory) = agree(node, "other");
+    assert!(has(&restarted, "orders") && !has(&restarted, "other"));
 }
