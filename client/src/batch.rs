@@ -9,8 +9,8 @@
 
 use std::collections::HashMap;
 use std::future::ready;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use annulus_proto::kv::v1::batch_request::Request as Asked;
@@ -53,6 +53,9 @@ pub(crate) struct Batching {
 
 /// A request that counts as under way until this is dropped.
 pub(crate) struct UnderWay<'all>(&'all AtomicUsize);
+
+/// Start of the clock by which requests say when they were sent.
+static ORIGIN: OnceLock<Instant> = OnceLock::new();
 
 /// One stream.
 #[derive(Debug)]
@@ -172,6 +175,7 @@ impl Batch {
             id: queued.id,
             request: Some(queued.asked),
             timeout_ms: u32::try_from(milliseconds(left)).unwrap_or(u32::MAX),
+            sent_ms: 1 + milliseconds(now.saturating_duration_since(*ORIGIN.get_or_init(|| now))),
         })
     }
 }

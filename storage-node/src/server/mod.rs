@@ -5,6 +5,7 @@
 //! | [`connections`] | HTTP and gRPC connections: timeouts, closing |
 //! | `listing` | parsing of requests that list keys |
 //! | `backlog` | the limit on the memory that unread frames of batch streams keep |
+//! | [`frame_age`] | how long a frame or a batched request was delayed on its way (no I/O) |
 //! | [`http`] | `/kv/…`, `/v1/data/…`, `/v1/types/…` and `/v1/keyspaces` |
 //! | [`overview`] | the state of the cluster as this node sees it, as one document |
 //! | [`console`] | pages for a browser |
@@ -24,6 +25,7 @@ pub(crate) mod admin;
 mod backlog;
 pub(crate) mod connections;
 mod console;
+pub(crate) mod frame_age;
 pub(crate) mod grpc;
 pub(crate) mod http;
 mod listing;

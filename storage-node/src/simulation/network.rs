@@ -415,7 +415,7 @@ impl Network {
         if self.resets(from, to) != connection && self.chance.hits(500) {
             return None;
         }
-        // Deducted like the age of a frame (`server/peer/frame_age.rs`).
+        // Deducted like the age of a frame (`server/frame_age.rs`).
         let took = sent.elapsed() + seems_older;
         let took = u32::try_from(took.as_millis()).unwrap_or(u32::MAX);
         request.deadline_ms = request.deadline_ms.saturating_sub(took);

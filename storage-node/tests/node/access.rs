@@ -257,6 +257,7 @@ async fn users_may_do_what_they_are_granted_whichever_way_they_ask() {
         id,
         request: Some(request),
         timeout_ms: 0,
+        sent_ms: 0,
     });
     let mut key_value = KeyValueClient::new(grpc);
     let answers = key_value.batch(asked(stream::iter(requests))).await;

@@ -96,6 +96,7 @@ async fn a_batch_answers_each_request_by_its_id() {
             id,
             request: Some(kind(&format!("k{id}"))),
             timeout_ms: 0,
+            sent_ms: 0,
         });
         futures::stream::iter(requests)
     };
@@ -156,6 +157,7 @@ async fn a_bad_request_of_a_batch_spoils_no_other() {
         id,
         request,
         timeout_ms: 0,
+        sent_ms: 0,
     });
     let requests: Vec<_> = requests.collect();
     let mut client = ring.grpc(0).await;
@@ -194,6 +196,7 @@ async fn what_writes_can_build_up_on_a_key_can_be_read_by_standard_clients() {
             id,
             request: Some(Request::Get(get(key))),
             timeout_ms: 0,
+            sent_ms: 0,
         })
         .collect();
     let answers = client.batch(futures::stream::iter(requests)).await.unwrap();
@@ -211,6 +214,7 @@ async fn requests_of_a_batch_keep_their_timeouts() {
         id,
         request: Some(Request::Put(put(&format!("k{id}"), "v"))),
         timeout_ms: 1,
+        sent_ms: 0,
     });
     let mut client = ring.grpc(0).await;
     let answers = client.batch(futures::stream::iter(requests)).await.unwrap();

@@ -192,6 +192,7 @@ async fn bodies_that_fill_the_memory_are_told_to_come_back() {
         id: 1,
         request: Some(pb::batch_request::Request::Put(put.clone())),
         timeout_ms: 30_000,
+        sent_ms: 0,
     };
     let refused = loop {
         let answers = grpc.batch(futures::stream::iter([request.clone()])).await;
@@ -278,6 +279,7 @@ async fn batches_whose_answers_are_not_taken_hold_only_so_many_bytes() {
         id: 1,
         request: Some(pb::batch_request::Request::Get(get)),
         timeout_ms: 0,
+        sent_ms: 0,
     };
     let length = u32::try_from(request.encoded_len()).unwrap().to_be_bytes();
     let message = [&[0][..], &length, &request.encode_to_vec()].concat();

@@ -118,6 +118,7 @@ pub(crate) async fn batch(
                 id,
                 request,
                 timeout_ms: 0,
+                sent_ms: 0,
             }
         });
         let mut answers = door.batch(requests).await.unwrap().into_inner();

@@ -120,6 +120,7 @@ async fn in_a_batch(
         id,
         request: Some(asked),
         timeout_ms: 0,
+        sent_ms: 0,
     });
     let mut client = KeyValueClient::new(channel.clone());
     let answers = client.batch(request(login, stream::iter(requests))).await;

@@ -11,11 +11,14 @@ use annulus_proto::kv::v1::batch_request::Request;
 use annulus_proto::kv::v1::batch_response::Response;
 use annulus_proto::model::{ErrorCode, FieldRefused, RequestError};
 use annulus_proto::write_status;
+use futures::TryStreamExt as _;
 use futures::future::join;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, stream};
 use prost::Message as _;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
+
+use crate::server::frame_age::FrameAges;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -49,9 +52,14 @@ pub(super) fn answers(
     let bytes = edge.request_bytes().clone();
     let client = edge.clone();
     let last_word = stream::once(async move { client.know().err() });
+    let mut ages = FrameAges::new(Instant::now());
     requests
         .take_until(join(drain.cancelled_owned(), sleep(YOUNG)))
         .take_until(until_unknown(edge.clone()))
+        .map_ok(move |mut request| {
+            deduct_age(&mut request.message, &mut ages, Instant::now());
+            request
+        })
         .then(move |request| find_room(bytes.clone(), request))
         .map(move |request| begin(edge.clone(), request))
         .buffer_unordered(at_once)
@@ -62,6 +70,14 @@ pub(super) fn answers(
         })
         .chain(last_word.filter_map(async |error| Some(Err(write_status(&error?)))))
         .boxed()
+}
+
+/// Takes the time that a request has waited unread from its timeout. A millisecond is left, because 0 means the default.
+fn deduct_age(request: &mut pb::BatchRequest, ages: &mut FrameAges, now: Instant) {
+    if request.sent_ms > 0 && request.timeout_ms > 0 {
+        let age = u32::try_from(ages.age(request.sent_ms, now).as_millis()).unwrap_or(u32::MAX);
+        request.timeout_ms = request.timeout_ms.saturating_sub(age).max(1);
+    }
 }
 
 /// Waits until the client is no user any more. It could keep its stream's place then, and hold up others' messages.
@@ -127,6 +143,10 @@ async fn answer(edge: ClientEdge, message: pb::BatchRequest) -> Answered {
         (message.timeout_ms > 0).then(|| Duration::from_millis(message.timeout_ms.into()));
     let mut room = None;
     let response = match message.request {
+        Some(_) if message.sent_ms > 0 && message.timeout_ms == 1 => {
+            let message = "the request has waited unread in its stream until its timeout";
+            Err(RequestError::rejected(ErrorCode::Timeout, message))
+        }
         Some(Request::Get(message)) => {
             get(&edge, message, timeout)
                 .await
@@ -212,6 +232,27 @@ mod tests {
         let mut taking = Box::pin(take_padded(&bytes, &unfinished));
         assert!(timeout(Duration::from_secs(1), &mut taking).await.is_err());
         assert!(!unfinished.is_half_free());
+    }
+
+    #[test]
+    fn a_request_has_less_time_the_longer_it_has_waited_unread() {
+        let began = Instant::now();
+        let mut ages = FrameAges::new(began);
+        let left =
+            [(5_000, 0), (5_010, 310), (5_020, 9_000), (0, 9_000)].map(|(sent_ms, read_ms)| {
+                let mut request = pb::BatchRequest {
+                    timeout_ms: 2_000,
+                    sent_ms,
+                    ..pb::BatchRequest::default()
+                };
+                deduct_age(
+                    &mut request,
+                    &mut ages,
+                    began + Duration::from_millis(read_ms),
+                );
+                request.timeout_ms
+            });
+        assert_eq!(left, [2_000, 1_700, 1, 2_000]);
     }
 
     /// The longest opaque context with this many actors.

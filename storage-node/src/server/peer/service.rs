@@ -33,7 +33,7 @@ use tonic::service::Routes;
 use tonic::{Response, Status, Streaming};
 
 use super::first_frame;
-use super::frame_age::FrameAges;
+use crate::server::frame_age::FrameAges;
 
 /// Timeout for a caller's greeting.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,7 +1,7 @@
 //! Effect of the nodes' clocks on the measured age of messages.
 //!
 //! The simulation knows how long a message was on its way. A real node calculates it from its own clock and the
-//! sender's, which may run at different rates (`server/peer/frame_age.rs`). This module uses the same calculation to
+//! sender's, which may run at different rates (`server/frame_age.rs`). This module uses the same calculation to
 //! find out how much older a message seems to the receiver.
 
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use annulus_replica::clock::milliseconds;
 use tokio::time::Instant;
 
-use crate::server::peer::FrameAges;
+use crate::server::frame_age::FrameAges;
 use crate::simulation::sim_clock::SimClock;
 
 /// A connection over which one node sends requests to another.
