@@ -39,6 +39,7 @@ paths:
       - $ref: '#/components/parameters/w'
       - $ref: '#/components/parameters/timeout'
       - $ref: '#/components/parameters/sloppy'
+      - $ref: '#/components/parameters/idempotency_key'
       requestBody:
         $ref: '#/components/requestBodies/KvPut'
       responses:
@@ -57,6 +58,7 @@ paths:
       - $ref: '#/components/parameters/w'
       - $ref: '#/components/parameters/timeout'
       - $ref: '#/components/parameters/sloppy'
+      - $ref: '#/components/parameters/idempotency_key'
       requestBody:
         $ref: '#/components/requestBodies/KvDelete'
       responses:
@@ -88,6 +90,7 @@ paths:
       - $ref: '#/components/parameters/w'
       - $ref: '#/components/parameters/timeout'
       - $ref: '#/components/parameters/sloppy'
+      - $ref: '#/components/parameters/idempotency_key'
       requestBody:
         $ref: '#/components/requestBodies/DataPut'
       responses:
@@ -104,6 +107,7 @@ paths:
       - $ref: '#/components/parameters/w'
       - $ref: '#/components/parameters/timeout'
       - $ref: '#/components/parameters/sloppy'
+      - $ref: '#/components/parameters/idempotency_key'
       requestBody:
         $ref: '#/components/requestBodies/DataDelete'
       responses:
@@ -180,6 +184,7 @@ paths:
       - $ref: '#/components/parameters/w'
       - $ref: '#/components/parameters/timeout'
       - $ref: '#/components/parameters/sloppy'
+      - $ref: '#/components/parameters/idempotency_key'
       requestBody:
         $ref: '#/components/requestBodies/KvPut'
       responses:
@@ -199,6 +204,7 @@ paths:
       - $ref: '#/components/parameters/w'
       - $ref: '#/components/parameters/timeout'
       - $ref: '#/components/parameters/sloppy'
+      - $ref: '#/components/parameters/idempotency_key'
       requestBody:
         $ref: '#/components/requestBodies/KvDelete'
       responses:
@@ -234,6 +240,7 @@ paths:
       - $ref: '#/components/parameters/w'
       - $ref: '#/components/parameters/timeout'
       - $ref: '#/components/parameters/sloppy'
+      - $ref: '#/components/parameters/idempotency_key'
       requestBody:
         $ref: '#/components/requestBodies/DataPut'
       responses:
@@ -253,6 +260,7 @@ paths:
       - $ref: '#/components/parameters/w'
       - $ref: '#/components/parameters/timeout'
       - $ref: '#/components/parameters/sloppy'
+      - $ref: '#/components/parameters/idempotency_key'
       requestBody:
         $ref: '#/components/requestBodies/DataDelete'
       responses:
@@ -532,6 +540,11 @@ components:
       in: query
       description: Use a sloppy quorum, if the keyspace allows it - other nodes stand in for owners that are down.
       schema: {type: boolean, default: false}
+    idempotency_key:
+      name: Idempotency-Key
+      in: header
+      description: A unique text for this write, such as a UUID. Repeats with it do not take effect again for ten minutes.
+      schema: {type: string, minLength: 1, maxLength: 255}
     min_context:
       name: min_context
       in: query

@@ -89,8 +89,8 @@ groups:
       - alert: AnnulusDiskLosesData
         # Counters may begin above zero: what a node finds when it starts is there before the first look at it.
         expr: |
-          increase(sum by (namespace, kvcluster, pod) ({__name__=~"annulus_node_disks_lost_total|annulus_node_databases_set_aside_total|annulus_node_logs_cut_total|annulus_node_replica_forgotten_events_total|annulus_node_replica_corrupt_records_total|annulus_node_storage_background_errors_total"})[6h:1m]) > 0
-            or sum by (namespace, kvcluster, pod) ({__name__=~"annulus_node_disks_lost_total|annulus_node_databases_set_aside_total|annulus_node_logs_cut_total|annulus_node_replica_forgotten_events_total|annulus_node_replica_corrupt_records_total|annulus_node_storage_background_errors_total"}) > 0
+          increase(sum by (namespace, kvcluster, pod) ({__name__=~"annulus_node_disks_lost_total|annulus_node_databases_set_aside_total|annulus_node_logs_cut_total|annulus_node_older_disks_served_total|annulus_node_replica_forgotten_events_total|annulus_node_replica_corrupt_records_total|annulus_node_storage_background_errors_total"})[6h:1m]) > 0
+            or sum by (namespace, kvcluster, pod) ({__name__=~"annulus_node_disks_lost_total|annulus_node_databases_set_aside_total|annulus_node_logs_cut_total|annulus_node_older_disks_served_total|annulus_node_replica_forgotten_events_total|annulus_node_replica_corrupt_records_total|annulus_node_storage_background_errors_total"}) > 0
               and on (namespace, kvcluster, pod) time() - process_start_time_seconds < 21600
         labels: {severity: critical}
         annotations:
