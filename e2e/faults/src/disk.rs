@@ -14,8 +14,8 @@ const DAMAGE_EVERY: u64 = 1_000;
 /// node can open the table and must notice the damage when it reads.
 const DAMAGED_PERCENT: u64 = 60;
 
-/// Files that are restored on a replaced disk: the node's identity and placement. Its copies are lost.
-const RESTORED: [&str; 2] = ["identity.json", "placement.json"];
+/// Files that are restored on a replaced disk: the node's identity, keyspaces and placement. Its copies are lost.
+const RESTORED: [&str; 3] = ["identity.json", "keyspaces.json", "placement.json"];
 
 const BALLAST: &str = "ballast";
 
@@ -104,7 +104,7 @@ fn files(data: &Path, extension: &str) -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Replaces the disk by an empty one, except for the node's identity and placement.
+/// Replaces the disk by an empty one, except for the node's identity, keyspaces and placement.
 pub(crate) fn replace(data: &Path) -> Result<()> {
     for entry in fs::read_dir(data).context("list the data directory")? {
         let entry = entry.context("list the data directory")?;
@@ -132,6 +132,7 @@ mod tests {
         fs::create_dir(dir.path().join("rocksdb")).unwrap();
         for name in [
             "identity.json",
+            "keyspaces.json",
             "placement.json",
             "high-water",
             "rocksdb/1.sst",

@@ -92,7 +92,7 @@ impl RequestBytes {
 
     fn of(limits: &Limits, bytes: usize, metrics: Option<RequestMetrics>) -> Self {
         Self(Arc::new(Parts {
-            budget: Budget::new(bytes),
+            budget: Budget::for_large(bytes),
             read_timeout: limits.body_read_timeout,
             retry_after: limits.overload_retry_after,
             metrics,
@@ -124,7 +124,7 @@ impl RequestBytes {
         if room.try_resize(bytes) {
             return Ok(());
         }
-        let limit = self.0.budget.limit();
+        let limit = Budget::largest(self.0.budget.limit());
         let why = format!("requests of {limit} bytes are in flight");
         Err(self.refuse(&why).into())
     }

@@ -29,6 +29,7 @@ use super::table::Run;
 use super::transactions;
 use super::turns::Turns;
 use super::waits::{Wait, Waits};
+use annulus_cluster::overload::Budget;
 use annulus_edge::listener::{self, Entry};
 use annulus_edge::request_bytes::Room;
 
@@ -517,22 +518,23 @@ impl Talk {
         is_there && self.session.ears.are_open() && !self.out.is_full()
     }
 
-    /// Waits until the client has stalled for a while, and the share of the budget that it holds is short.
+    /// Waits until the client has stalled for a while, and a share of the budget that it holds is short.
     fn hoards(&self) -> impl Future<Output = ()> + use<> {
         let edge = &self.session.door.edge;
-        let share = if self.out.is_all_taken() {
-            self.room.is_some().then(|| edge.request_bytes().budget())
-        } else {
-            Some(edge.answer_bytes().budget())
-        };
-        let hurry = self.waits.hurried_deadline().zip(share);
-        let hurry = hurry.map(|(deadline, share)| (deadline, share.clone()));
+        let deadline = self.waits.hurried_deadline();
+        let held = [
+            (self.room.is_some(), edge.request_bytes().budget()),
+            (!self.out.is_all_taken(), edge.answer_bytes().budget()),
+        ];
+        let shares =
+            held.map(|(holds, share)| (holds && deadline.is_some()).then(|| share.clone()));
         async move {
-            let Some((deadline, share)) = hurry else {
+            let Some(deadline) = deadline.filter(|_| shares.iter().any(Option::is_some)) else {
                 return std::future::pending().await;
             };
             sleep_until(deadline).await;
-            share.runs_short().await;
+            let shares: Vec<_> = shares.into_iter().flatten().collect();
+            Budget::any_runs_short(&shares).await;
         }
     }
 

@@ -190,7 +190,7 @@ mod tests {
     const LIMIT: usize = 3 << 20;
 
     fn limit() -> Budget {
-        Budget::new(LIMIT / 3 * 4)
+        Budget::for_large(LIMIT)
     }
 
     /// A connection with one stream.

@@ -304,6 +304,6 @@ async fn a_connection_ends_that_fills_a_stalled_batch_with_tiny_frames() {
         sent += filled.len();
         assert!(sent < 160 << 20, "no end");
     }
-    assert!(sent > 64 << 20, "ended after only {sent} bytes");
+    assert!(sent > 16 << 20, "ended after only {sent} bytes");
     ring.grpc(0).await.put(put("k", "v")).await.unwrap();
 }

@@ -90,7 +90,9 @@ async fn placements_that_are_not_taken_hold_only_so_many_bytes() {
         let call = http::Request::post(&url).header("content-type", "application/grpc");
         let empty_message = Body::from(vec![0_u8; 5]);
         let answer = client.request(call.body(empty_message).unwrap()).await;
-        let answer = answer.unwrap();
+        let Ok(answer) = answer else {
+            break; // the node has closed the connection for its memory
+        };
         if let Some(refused) = tonic::Status::from_header_map(answer.headers()) {
             assert_eq!(refused.code(), Code::ResourceExhausted);
             break;
@@ -125,10 +127,11 @@ async fn lists_of_keyspaces_that_are_not_taken_hold_only_so_many_bytes() {
     let url = format!("http://{}/v1/keyspaces", ring.addresses(0).http);
     let mut untaken = Vec::new();
     loop {
-        let answer = client.get(url.parse().unwrap()).await.unwrap();
-        if answer.status() != 200 {
-            return assert!(untaken.len() > 1000, "{}", answer.status());
-        }
+        // The node refuses the request, or closes the connection for its memory.
+        let answer = client.get(url.parse().unwrap()).await;
+        let Some(answer) = answer.ok().filter(|answer| answer.status() == 200) else {
+            return assert!(untaken.len() > 500, "{}", untaken.len());
+        };
         untaken.push(answer);
         assert!(untaken.len() <= 4096, "no end");
     }

@@ -14,7 +14,7 @@ use crate::overload::{Budget, Permit, within_memory_limit};
 const MOST_BYTES: u32 = 16 << 20;
 
 /// Share of the memory budget for the members that reads by names have collected, in MiB. Two of the largest reads fit.
-const COLLECTED_MIB: usize = 172;
+const COLLECTED_MIB: usize = 128;
 
 /// Largest value that needs no room, in bytes. The limit on concurrent requests bounds these.
 const SMALL: usize = 32 << 10;
@@ -33,7 +33,7 @@ impl WaitingValues {
     pub(super) fn new() -> Self {
         Self {
             single: Semaphore::new(MOST_BYTES as usize),
-            collected: Budget::new(within_memory_limit(COLLECTED_MIB)),
+            collected: Budget::for_large(within_memory_limit(COLLECTED_MIB)),
         }
     }
 

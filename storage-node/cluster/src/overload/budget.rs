@@ -3,7 +3,7 @@
 //! It is a fixed part of the container's memory limit, and is cut into shares: for requests, for responses, and so on. So
 //! none can take the memory that another needs to finish. The same two rules hold in each share:
 //! - large reservations leave a quarter to small ones;
-//! - while more than half is taken, a client that keeps the node waiting for [`GRACE`] loses what it holds.
+//! - while half of what large ones may have is taken, a client that keeps the node waiting for [`GRACE`] loses what it holds.
 //!
 //! So stalled clients can't keep more than half of a share, however many they are.
 
@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System};
 use tokio::sync::{Mutex, Notify};
 
@@ -53,6 +54,12 @@ struct Share {
     is_short: Notify,
 }
 
+impl Share {
+    fn half(&self) -> usize {
+        Budget::largest(self.limit) / 2
+    }
+}
+
 /// Bytes that are taken from a [`Budget`] until this is dropped.
 #[derive(Debug)]
 pub struct Permit {
@@ -72,6 +79,11 @@ impl Budget {
         }))
     }
 
+    /// Creates a share of which large reservations may take this many bytes.
+    pub fn for_large(bytes: usize) -> Self {
+        Self::new(bytes + bytes / 3)
+    }
+
     /// Returns the most that large reservations may take of a share of this size.
     pub const fn largest(limit: usize) -> usize {
         limit - limit / 4
@@ -87,16 +99,24 @@ impl Budget {
         Self::largest(self.0.limit).saturating_sub(self.0.taken.load(Ordering::SeqCst))
     }
 
-    /// Whether at least half is taken.
+    /// Whether half of what large reservations may have is taken.
     pub fn is_short(&self) -> bool {
-        self.0.taken.load(Ordering::SeqCst) >= self.0.limit / 2
+        self.0.taken.load(Ordering::SeqCst) >= self.0.half()
     }
 
-    /// Waits until at least half is taken.
+    /// Waits until [`Self::is_short`].
     pub async fn runs_short(&self) {
         let notified = self.0.is_short.notified();
         if !self.is_short() {
             notified.await;
+        }
+    }
+
+    /// Waits until one of these shares is short; for ever if there are none.
+    pub async fn any_runs_short(shares: &[Self]) {
+        let mut short: FuturesUnordered<_> = shares.iter().map(Self::runs_short).collect();
+        if short.next().await.is_none() {
+            std::future::pending::<()>().await;
         }
     }
 
@@ -142,7 +162,7 @@ impl Permit {
             share.taken.fetch_sub(self.bytes - bytes, Ordering::SeqCst);
             share.freed.notify_one();
         } else if bytes > self.bytes {
-            let (more, half) = (bytes - self.bytes, share.limit / 2);
+            let (more, half) = (bytes - self.bytes, share.half());
             let most = if bytes > SMALL {
                 Budget::largest(share.limit)
             } else {

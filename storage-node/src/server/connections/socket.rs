@@ -12,7 +12,6 @@ use std::time::Duration;
 use annulus_cluster::net::Connection;
 use annulus_cluster::overload::{Budget, GRACE};
 use annulus_tls::Gathering;
-use futures::future::{pending, select_all};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
@@ -44,11 +43,8 @@ impl SharedPatience {
 
     /// Waits until the client has taken no answer for a while, and one of these shares of the budget is short.
     pub(super) async fn hoards(&self, shares: &[Budget]) {
-        if shares.is_empty() {
-            return pending().await;
-        }
         loop {
-            select_all(shares.iter().map(|share| Box::pin(share.runs_short()))).await;
+            Budget::any_runs_short(shares).await;
             let (untaken, now) = (self.lock().untaken_since(), Instant::now());
             let due = untaken.unwrap_or(now) + GRACE;
             if due <= now {

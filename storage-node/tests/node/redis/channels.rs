@@ -161,14 +161,17 @@ async fn a_short_command_that_ends_many_subscriptions_needs_memory_for_its_answe
     for channel in 0..5_000 {
         listener.ask(&format!("subscribe {channel:01000}")).await;
     }
+    let sent = command(&["unsubscribe", &"x".repeat(20 << 20)]);
     let mut slow = Vec::new();
     for _ in 0..3 {
-        let sent = command(&["unsubscribe", &"x".repeat(20 << 20)]);
-        let mut stream = TcpStream::connect(ring.addresses(0).redis).await.unwrap();
-        stream.write_all(sent.as_bytes()).await.unwrap();
-        receive(&mut stream, "*3\r\n").await;
-        slow.push(stream);
+        slow.push(TcpStream::connect(ring.addresses(0).redis).await.unwrap());
     }
+    // At the same time, because clients that take nothing soon lose their memory.
+    futures::future::join_all(slow.iter_mut().map(async |stream| {
+        stream.write_all(sent.as_bytes()).await.unwrap();
+        receive(stream, "*3\r\n").await;
+    }))
+    .await;
     let answer = listener.ask("unsubscribe").await;
     assert!(
         answer.starts_with("!ERR there is no memory"),

@@ -105,6 +105,17 @@ impl Redis {
         ended.is_ok() && rest.is_empty()
     }
 
+    /// Sends a command and returns its answer; `None` if the node has closed the connection.
+    pub(super) async fn ask_unless_closed(&mut self, line: &str) -> Option<String> {
+        let sent = self.0.write_all(format!("{line}\r\n").as_bytes()).await;
+        let is_open = sent.is_ok() && self.0.fill_buf().await.is_ok_and(|it| !it.is_empty());
+        if is_open {
+            Some(self.read().await)
+        } else {
+            None
+        }
+    }
+
     /// Returns the next line as the protocol has it, without its end.
     pub(super) async fn read_line(&mut self) -> String {
         let mut line = String::new();

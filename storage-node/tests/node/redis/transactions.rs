@@ -326,12 +326,9 @@ async fn the_answers_that_a_transaction_holds_count_as_its_memory() {
     }
     let mut refused = 0;
     for redis in &mut open {
-        refused += usize::from(
-            redis
-                .ask("exec")
-                .await
-                .contains("had no memory budget left"),
-        );
+        // Those that have waited while memory was short are closed.
+        let answer = redis.ask_unless_closed("exec").await;
+        refused += usize::from(answer.is_none_or(|it| it.contains("had no memory budget left")));
     }
     assert!(refused > 0);
 }
