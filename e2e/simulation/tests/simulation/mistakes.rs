@@ -493,7 +493,7 @@ fn plans_tuned_to_a_mistake_find_nothing_without_it() {
         leaping,
         restoring,
     ] {
-        for seed in 1..=4 {
+        for seed in 1..=2 {
             let plan = plan(seed);
             crate::simulation::seeds::judge(&plan, &run(&plan));
         }

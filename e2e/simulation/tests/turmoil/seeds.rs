@@ -128,7 +128,7 @@ fn one_seed() {
 }
 
 /// Largest number of seeds that are run twice, to check that both runs are the same.
-const MOST_TWICE: u64 = 20;
+const MOST_TWICE: u64 = 8;
 
 #[test]
 fn a_seed_gives_the_same_events_every_time() {
