@@ -9,11 +9,4 @@ if [ -f "$variables" ]; then
     . "$variables"
     set +a
 fi
-if [ -n "${ANNULUS_TEST_FORMER_NODE:-}" ]; then
-    # Early programs refuse settings that they don't know: the ports of Redis, and all from its section on.
-    config=$2.former
-    sed -e '/^  redis/d' -e '/^redis:/,$d' "$2" >"$config"
-    shift 2
-    exec "$ANNULUS_TEST_FORMER_NODE" --config "$config" "$@"
-fi
-exec "$ANNULUS_TEST_NODE" "$@"
+exec "${ANNULUS_TEST_FORMER_NODE:-$ANNULUS_TEST_NODE}" "$@"
