@@ -219,7 +219,8 @@ mod tests {
     use annulus_replica::entropy::SystemRandomness;
     use annulus_replica::replica::ReplicaOptions;
     use annulus_replica::storage::{
-        Batch, Engine as _, Persistence, RocksEngine, RocksOptions, Space, Store,
+        Batch, Engine as _, LogPosition, MemoryEngine, Persistence, RocksEngine, RocksOptions,
+        Space, Store,
     };
     use prometheus_client::registry::Registry;
 
@@ -239,6 +240,48 @@ mod tests {
         drop(verdicts);
         acting.await;
         assert!(replica.log_position() > Some(later));
+    }
+
+    #[tokio::test]
+    async fn a_disk_that_has_served_before_it_is_found_older_is_reported() {
+        let (clock, engine): (Arc<dyn Clock>, _) =
+            (Arc::new(SystemClock), Arc::new(MemoryEngine::default()));
+        let start = |registry: &mut Registry| {
+            let (store, randomness) = (
+                Store::over(engine.clone()).unwrap(),
+                Arc::new(SystemRandomness),
+            );
+            Replica::start(
+                &ReplicaOptions::default(),
+                store,
+                &clock,
+                randomness,
+                registry,
+            )
+            .unwrap()
+        };
+        let before = start(&mut Registry::default());
+        let mut known = before.log_position().unwrap();
+        before.stop().await.unwrap();
+
+        let mut registry = Registry::default();
+        let replica = start(&mut registry);
+        let (verdicts, _, acting) = begin(&replica, None);
+        verdicts.take(Verdict::Latest);
+        replica.check_log(known);
+        replica.check_log(LogPosition {
+            run: u64::MAX,
+            ..known
+        });
+        assert!(replica.vouches(), "neither is evidence of a loss");
+        known.written += 1_000;
+        replica.check_log(known);
+        assert!(!replica.vouches());
+        drop(verdicts);
+        acting.await;
+        let mut metrics = String::new();
+        prometheus_client::encoding::text::encode(&mut metrics, &registry).unwrap();
+        assert!(metrics.contains("older_disks_served_total 1\n"));
     }
 
     /// Damages the tables of a database, and writes more until a compaction has met that and stops all writes.

@@ -25,11 +25,11 @@ const MOST_IDS: usize = 3_500_000;
 /// What an owner knows of a request's first try.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FirstTry {
-    /// It has not seen one.
+    /// The owner has seen no such try.
     Unseen,
-    /// The key knows it. It was made at this time, in milliseconds since 1970.
+    /// The key knows the try, which was made at this time, in milliseconds since 1970.
     At(u64),
-    /// It was made, and the key has forgotten its result.
+    /// The try was made, and the key has forgotten its result.
     Forgotten,
 }
 

@@ -19,6 +19,9 @@ const MOST_RUNS: usize = 256;
 /// Number of random bits below the milliseconds in a run's id. They tell apart runs that began on copies of one disk.
 const RANDOM_BITS: u32 = 20;
 
+/// Time by which a run may have begun after the present, by a clock that was wrong: ten years, in milliseconds.
+const MOST_AHEAD_MS: u64 = 10 * 365 * 86_400_000;
+
 /// A position in a node's log. Of two positions of a node, the later one is larger.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogPosition {
@@ -92,6 +95,12 @@ impl LogHistory {
     /// Whether the present run answers for no earlier one: the database is new, or its vnodes were put in doubt.
     pub(crate) fn begins_anew(&self) -> bool {
         self.0.len() == 1
+    }
+
+    /// Whether a run can have this id. One message with a larger one could otherwise use up all ids.
+    pub(crate) fn is_possible(&self, run: u64, wall_ms: u64) -> bool {
+        let now_ms = wall_ms.max(self.run() >> RANDOM_BITS);
+        run >> RANDOM_BITS <= now_ms.saturating_add(MOST_AHEAD_MS)
     }
 
     /// Whether the database has all that its node had written at this position, or has made up for it.

@@ -80,7 +80,7 @@ impl Replica {
     pub fn check_log(&self, known: LogPosition) {
         let Positions { history, lacked } = &self.shared.positions;
         let history = history.read();
-        if history.contains(known) {
+        if history.contains(known) || !history.is_possible(known.run, self.shared.clock.wall_ms()) {
             return;
         }
         if !history.begins_anew() && !mistake::is_made(Mistake::OlderDiskServes) {

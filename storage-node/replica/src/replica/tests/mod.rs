@@ -8,6 +8,7 @@ mod fencing;
 mod fixture;
 mod rebuilding;
 mod reclaiming;
+mod request_ids;
 mod restarting;
 mod skipping;
 mod trees;
