@@ -26,7 +26,7 @@ pub struct Limits {
     /// Most bytes of request bodies in memory at once, over all client protocols together. More are answered
     /// `overloaded`, and batch streams are not read further. Default: an eighth of the memory limit, and 256 MiB at most.
     ///
-    /// The unread data of batch streams has half as many bytes again, and their unfinished messages a quarter.
+    /// The unread data of batch streams has as many bytes again, and their unfinished messages a quarter.
     pub max_request_bytes: usize,
     /// Most bytes of values that were read but not yet taken by clients, over all client protocols together. Further
     /// reads are answered `overloaded`. Default: a sixteenth of the memory limit, and 128 MiB at most.

@@ -34,6 +34,9 @@ use crate::RequestMetrics;
 /// Path of the only call whose body has no size limit.
 pub const STREAM: &str = "/annulus.kv.v1.KeyValue/Batch";
 
+/// Fewest bytes of a body that must arrive within [`GRACE`] while memory is short.
+const PROGRESS_BYTES: usize = 64 << 10;
+
 /// Limit on the bytes of request bodies in memory. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct RequestBytes(Arc<Parts>);
@@ -100,12 +103,23 @@ impl RequestBytes {
     }
 
     /// Waits until a body or a message that begins to arrive now is overdue, and returns the error for its client.
-    pub fn overdue(&self) -> impl Future<Output = RequestError> + use<> {
+    /// `arrived` returns how many of its bytes are there.
+    pub fn overdue<F: Fn() -> usize>(
+        &self,
+        arrived: F,
+    ) -> impl Future<Output = RequestError> + use<F> {
         let (bytes, timeout) = (self.clone(), self.0.read_timeout);
         async move {
-            let hurried = async {
-                sleep(GRACE).await;
-                bytes.0.budget.runs_short().await;
+            let budget = &bytes.0.budget;
+            let hurried = async move {
+                loop {
+                    let before = arrived();
+                    sleep(GRACE).await;
+                    budget.runs_short().await;
+                    if arrived() < before + PROGRESS_BYTES {
+                        break;
+                    }
+                }
             };
             match tokio::time::timeout(timeout, hurried).await {
                 Ok(()) => bytes.refuse("the body arrives slowly, and memory for requests is short"),
@@ -205,9 +219,10 @@ impl HttpBody for Counted {
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let this = self.get_mut();
         let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(context) else {
-            let late = this
-                .late
-                .get_or_insert_with(|| Box::pin(this.bytes.overdue().fuse()));
+            let late = this.late.get_or_insert_with(|| {
+                let room = this.room.clone();
+                Box::pin(this.bytes.overdue(move || room.lock().bytes()).fuse())
+            });
             let late = late.as_mut().poll(context);
             return late.map(|error| Some(Err(BodyRefused::from(error).into())));
         };

@@ -57,7 +57,11 @@ impl Reasons {
         match verdict {
             Verdict::Latest | Verdict::Unwitnessed | Verdict::Unchecked => self.is_in_doubt = false,
             Verdict::Met => self.is_in_doubt = true,
-            Verdict::Forgotten | Verdict::Twin | Verdict::Sole | Verdict::Outbids(_) => {}
+            Verdict::Forgotten
+            | Verdict::LaterRun
+            | Verdict::Twin
+            | Verdict::Sole
+            | Verdict::Outbids(_) => {}
         }
         self.ids = match (self.ids, verdict) {
             (VnodeIds::NeedAnswers | VnodeIds::NeedWitness, Verdict::Unchecked)
@@ -78,6 +82,9 @@ impl Verdicts {
     /// Lets the node answer, or not answer, at once: the next request may already be there. The rest is left to the
     /// task, because it goes to disk.
     pub(crate) fn take(&self, verdict: Verdict) {
+        if verdict == Verdict::LaterRun {
+            return self.switch.replica.lacks_a_run();
+        }
         self.switch.change(|reasons| reasons.take(verdict));
         // There is room for many more verdicts than others send. Without one of them the node may answer nothing until
         // it starts again, but it never answers wrongly.
@@ -151,7 +158,7 @@ impl Switch {
         let replica = &self.replica;
         match verdict {
             Verdict::Latest | Verdict::Unwitnessed | Verdict::Unchecked => self.settle_ids().await?,
-            Verdict::Met => {}
+            Verdict::Met | Verdict::LaterRun => {}
             Verdict::Forgotten => tracing::warn!(
                 "the other nodes hold a later placement and know nothing of this node, so it was probably removed: it \
                  serves nothing until it is added to the ring again"

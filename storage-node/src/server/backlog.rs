@@ -27,6 +27,10 @@ const WINDOW: usize = STREAM_WINDOW_BYTES as usize;
 /// Backlog in bytes that each stream may have without room, so that it goes on while others have taken all.
 const FREE_BYTES: usize = 64 << 10;
 
+/// Least room that a connection takes: a window, and the headers of the frames in it. With less, many connections could
+/// each hold a part, and all wait for more, with the frames unread that would let their answers leave.
+const LEAST_ROOM_BYTES: usize = WINDOW + WINDOW / 4;
+
 /// Bytes of a stream that are read between two of its marks.
 const MARK_EVERY_BYTES: usize = 64 << 10;
 
@@ -114,6 +118,7 @@ impl Backlog {
             marks: VecDeque::new(),
         });
         let waker = Waker::from(Arc::new(Arrival(Arc::downgrade(&watch))));
+        let backlog = self.clone();
         let mut frames = body.into_data_stream().map_err(axum::Error::into_inner);
         Body::from_stream(stream::poll_fn(move |context| {
             // The lock is not held meanwhile: h2 wakes under a lock of its own.
@@ -126,6 +131,10 @@ impl Backlog {
                 Poll::Ready(_) => {}
                 Poll::Pending if was_woken => context.waker().wake_by_ref(),
                 Poll::Pending => progress.reader = Reader::Waiting(context.waker().clone()),
+            }
+            drop(progress);
+            if frame.is_pending() && backlog.holds_room() {
+                backlog.receive(0); // a client that has nothing more to send must not keep the room
             }
             frame
         }))
@@ -145,7 +154,17 @@ impl Backlog {
         account.received += bytes;
         let free = account.streams.len().max(1) * FREE_BYTES;
         let excess = (account.received - oldest).saturating_sub(free);
-        account.room.try_resize(excess)
+        let room = if excess > 0 {
+            excess.max(LEAST_ROOM_BYTES)
+        } else {
+            0
+        };
+        account.room.try_resize(room)
+    }
+
+    /// Whether the connection has room of the budget.
+    pub(super) fn holds_room(&self) -> bool {
+        self.0.lock().room.bytes() > 0
     }
 }
 

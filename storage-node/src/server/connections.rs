@@ -73,10 +73,9 @@ pub(crate) async fn serve(
     let protocol = listener.protocol();
     let waits = waits(protocol, &limits);
     let served: Served = served.into();
-    let backlogs = (protocol == Protocol::Grpc).then(|| Budget::new(limits.max_request_bytes / 2));
-    let shares = served.answer_budget().into_iter().chain(&backlogs);
+    let backlogs =
+        (protocol == Protocol::Grpc).then(|| Budget::for_large(limits.max_request_bytes));
     let server = Arc::new(Server {
-        shares: shares.cloned().collect(),
         http: http_builder(protocol, &limits),
         served,
         protocol,
@@ -106,8 +105,6 @@ struct Server {
     waits: Waits,
     /// Limit on the backlogs of all connections, if the port serves batch streams.
     backlogs: Option<Budget>,
-    /// The shares of the memory budget that a client holds by taking no answers.
-    shares: Vec<Budget>,
     calls: Arc<Calls>,
     drain: CancellationToken,
 }
@@ -132,6 +129,8 @@ impl Server {
         let backlog = self.backlogs.as_ref().map(Backlog::new);
         let socket = Socket::new(stream, patience.clone(), backlog.clone(), gathers);
         let socket = TokioIo::new(socket);
+        let holder = backlog.clone();
+        let holds_backlog = move || holder.as_ref().is_some_and(Backlog::holds_room);
         let answering = Answering {
             served: self.served.for_connection(),
             patience: patience.clone(),
@@ -148,7 +147,8 @@ impl Server {
             () = self.drain.cancelled() => None,
             ended = connection.as_mut() => return report(ended),
             () = patience.overdue() => Some(LAST_WORDS),
-            () = patience.hoards(&self.shares) => return tracing::debug!("a stalled connection is closed for its memory"),
+            () = patience.hoards(self.served.answer_budget(), || true) => return report_hoarding(),
+            () = patience.hoards(self.backlogs.as_ref(), holds_backlog) => return report_hoarding(),
             // Plain connections of clients may finish their requests when encryption becomes mandatory.
             () = self.door.closes_to_plain(), if is_plain => of_nodes.or(Some(LAST_REQUESTS)),
             // Whoever has a leaked certificate must not keep its connection by never ending a request.
@@ -167,6 +167,10 @@ impl Server {
             () = last_moment => tracing::debug!("a connection is closed because its client does not close it"),
         }
     }
+}
+
+fn report_hoarding() {
+    tracing::debug!("a stalled connection is closed for its memory");
 }
 
 fn report(ended: Result<(), Box<dyn std::error::Error + Send + Sync>>) {

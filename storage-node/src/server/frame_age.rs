@@ -25,6 +25,8 @@ const REMEMBERED_MS: u64 = 10_000;
 #[derive(Debug)]
 pub(crate) struct FrameAges {
     began: Instant,
+    /// Length of a window, in milliseconds.
+    remembered_ms: u64,
     /// The current window and its fastest frame.
     present: Option<Look>,
     /// Delay of the fastest frame in the previous window, however long ago that was.
@@ -44,8 +46,14 @@ struct Look {
 impl FrameAges {
     /// Creates the tracker for a session that starts now, at its reader.
     pub(crate) fn new(now: Instant) -> Self {
+        Self::remembering(REMEMBERED_MS, now)
+    }
+
+    /// Creates a tracker with longer windows, for a session whose frames may wait for longer.
+    pub(crate) fn remembering(remembered_ms: u64, now: Instant) -> Self {
         Self {
             began: now,
+            remembered_ms,
             present: None,
             before: None,
         }
@@ -55,7 +63,8 @@ impl FrameAges {
     pub(crate) fn age(&mut self, written_ms: u64, now: Instant) -> Duration {
         let read_ms = now.saturating_duration_since(self.began).as_millis();
         let took = i128::try_from(read_ms).unwrap_or(i128::MAX) - i128::from(written_ms);
-        let is_over = |look: &Look| written_ms.saturating_sub(look.since_ms) >= REMEMBERED_MS;
+        let window_ms = self.remembered_ms;
+        let is_over = |look: &Look| written_ms.saturating_sub(look.since_ms) >= window_ms;
         if let Some(ended) = self.present.take_if(|look| is_over(look)) {
             self.before = Some(ended.quickest);
         }

@@ -454,6 +454,25 @@ mod tests {
     }
 
     #[test]
+    fn a_restart_count_that_was_heard_before_shows_an_older_disk() {
+        let facts = NodeFacts {
+            generation: 5,
+            ..NodeFacts::default()
+        };
+        for (generation, is_older) in [(4, false), (5, true), (9, true)] {
+            let mut gossip = Gossip::new(OWN, facts, GossipOptions::default(), 7);
+            gossip.set_members([OWN, OTHER]);
+            let mut ended = Rumor::new(OWN, gossip.own);
+            (ended.told.run, ended.told.generation) = (gossip.own.run ^ 1, generation);
+            let (silent, came_first) = (Duration::from_secs(1), true);
+            ended.seen = Some(crate::membership::runs::Seen { silent, came_first });
+            gossip.learn_of_itself(OTHER, &[ended], Duration::ZERO);
+            let later = Notice::Recognised(Verdict::LaterRun);
+            assert_eq!(gossip.take_notices().contains(&later), is_older);
+        }
+    }
+
+    #[test]
     fn the_only_node_of_a_ring_gets_healthy_again_after_a_pause() {
         let (facts, options) = (NodeFacts::default(), GossipOptions::default());
         let interval = options.interval;

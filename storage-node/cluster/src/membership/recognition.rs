@@ -26,6 +26,8 @@ pub enum Verdict {
     /// Other nodes know nothing of this one, and hold a later placement. So it was probably removed, and nobody can tell
     /// whether its disk is the latest. It must not act as the owner that its own placement names.
     Forgotten,
+    /// Another node has heard a run with this restart count, or a higher one: the disk is an older copy.
+    LaterRun,
     /// Another process runs as this node, and was there first.
     Twin,
     /// No other process runs as this node.
@@ -74,6 +76,10 @@ impl Recognition {
     /// Whether the node answers nothing until others have answered it.
     pub(super) fn is_asking(&self) -> bool {
         matches!(self.phase, Phase::Waiting | Phase::Asking(_))
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.phase == Phase::Done
     }
 
     pub(super) fn serves_alone(&self) -> bool {

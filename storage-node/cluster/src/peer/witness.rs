@@ -1,7 +1,7 @@
 //! Exchanges log positions with the other nodes, so that a disk that goes back in time is recognised by evidence.
 //!
-//! Each message names the sender's position, and the latest that the sender knows of the receiver. The receiver keeps
-//! the first, and checks its own disk against the second.
+//! Each reply names the sender's position, which the receiver keeps. Each message names the latest that the sender knows
+//! of the receiver, which checks its disk against that.
 //!
 //! Invariants:
 //! - a node names its position to another only after it has checked its disk against what that one knew, because the new
@@ -83,12 +83,14 @@ impl Witness {
         self.replica.begins_anew() || (is_heard() && !self.replica.is_older())
     }
 
-    /// Returns the positions for a request. A process that may be the second one of its node names none of its own,
-    /// or the first would take its disk for an older one.
+    /// Returns the positions for a request, without this node's own. A second process on a copy of the disk sends requests,
+    /// too, and the first would then take its disk for an older one.
     pub(super) fn for_request(&self, to: NodeId) -> pb::LogPositions {
-        let mut positions = self.for_reply(to);
-        positions.sender.take_if(|_| !self.replica.is_sole());
-        positions
+        let known = self.others.lock().by_id.get(&to).and_then(|it| it.position);
+        pb::LogPositions {
+            sender: None,
+            receiver: known.map(to_wire),
+        }
     }
 
     /// Returns the positions for a message that others rely on.

@@ -103,8 +103,10 @@ impl Document {
     }
 
     /// Returns whether a node that holds the other document should replace it by this one, because this one is later.
+    /// Two documents have the same version only if the founder changed while it founded; all nodes then choose the same.
     pub fn replaces(&self, held: &Self) -> bool {
         self.version > held.version
+            || (self.version == held.version && self != held && self.text() > held.text())
     }
 
     /// Returns all keyspaces with the names that users gave them.
@@ -152,6 +154,13 @@ impl Entry {
 mod tests {
     use super::*;
     use crate::keyspace::examples::first;
+
+    #[test]
+    fn of_two_first_documents_one_counts_everywhere() {
+        let (one, other) = (first(&["a"]), first(&["b"]));
+        assert_ne!(one.replaces(&other), other.replaces(&one));
+        assert!(!one.replaces(&one.clone()));
+    }
 
     #[test]
     fn what_later_versions_know_is_kept() {

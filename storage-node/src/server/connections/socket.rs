@@ -41,11 +41,18 @@ impl SharedPatience {
         self.0.lock()
     }
 
-    /// Waits until the client has taken no answer for a while, and one of these shares of the budget is short.
-    pub(super) async fn hoards(&self, shares: &[Budget]) {
+    /// Waits until the client has taken no answer for a while, although it `holds` some of a share that is short.
+    pub(super) async fn hoards(&self, share: Option<&Budget>, holds: impl Fn() -> bool) {
+        let Some(share) = share else {
+            return std::future::pending().await;
+        };
+        let mut held = false;
         loop {
-            Budget::any_runs_short(shares).await;
+            share.runs_short().await;
+            // While it had no room it was not read, and could take nothing.
+            let has_held = std::mem::replace(&mut held, holds());
             let (untaken, now) = (self.lock().untaken_since(), Instant::now());
+            let untaken = untaken.filter(|_| has_held && held);
             let due = untaken.unwrap_or(now) + GRACE;
             if due <= now {
                 return;

@@ -11,6 +11,7 @@ use annulus_proto::kv::v1::batch_request::Request;
 use annulus_proto::kv::v1::batch_response::Response;
 use annulus_proto::model::{ErrorCode, FieldRefused, RequestError};
 use annulus_proto::write_status;
+use annulus_replica::clock::milliseconds;
 use futures::TryStreamExt as _;
 use futures::future::join;
 use futures::stream::BoxStream;
@@ -52,7 +53,9 @@ pub(super) fn answers(
     let bytes = edge.request_bytes().clone();
     let client = edge.clone();
     let last_word = stream::once(async move { client.know().err() });
-    let mut ages = FrameAges::new(Instant::now());
+    // A stream may go unread for as long as its client may take no answers.
+    let longest_ms = milliseconds(edge.limits().answer_timeout);
+    let mut ages = FrameAges::remembering(2 * longest_ms, Instant::now());
     requests
         .take_until(join(drain.cancelled_owned(), sleep(YOUNG)))
         .take_until(until_unknown(edge.clone()))

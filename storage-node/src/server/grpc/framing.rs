@@ -7,6 +7,7 @@
 //! once there is room for it; a message that has begun must arrive in time.
 
 use std::convert::Infallible;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
 use annulus_proto::write_status;
@@ -119,15 +120,16 @@ impl Reader {
         } else {
             None
         };
-        let overdue = self.unfinished.overdue();
+        let arrived = AtomicUsize::new(0);
+        let overdue = self.unfinished.overdue(|| arrived.load(Ordering::Relaxed));
         tokio::select! {
             biased;
-            gathered = self.gather(length) => Ok((gathered?, room)),
+            gathered = self.gather(length, &arrived) => Ok((gathered?, room)),
             error = overdue => Err(write_status(&error)),
         }
     }
 
-    async fn gather(&mut self, length: usize) -> Result<Bytes, Status> {
+    async fn gather(&mut self, length: usize, arrived: &AtomicUsize) -> Result<Bytes, Status> {
         let mut taken = BytesMut::with_capacity(length);
         while taken.len() < length {
             if !self.has_more().await? {
@@ -135,6 +137,7 @@ impl Reader {
             }
             let part = self.rest.len().min(length - taken.len());
             taken.put(self.rest.split_to(part));
+            arrived.store(taken.len(), Ordering::Relaxed);
         }
         Ok(taken.freeze())
     }
@@ -278,6 +281,20 @@ mod tests {
         let mut read = Box::pin(messages::<Bytes>(sent, usize::MAX, unfinished()));
         let message = read.next().await.unwrap().unwrap().message;
         assert!(message.len() == 1 << 20 && message.is_unique());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_message_that_keeps_arriving_is_read_although_memory_is_short() {
+        let mut frame = Vec::new();
+        append(&vec![7_u8; 800 << 10], &mut frame).unwrap();
+        let parts: Vec<_> = frame.chunks(100 << 10).map(<[u8]>::to_vec).collect();
+        let slowly = stream::iter(parts).then(async |part| {
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+            std::io::Result::Ok(part)
+        });
+        let read = messages::<Vec<u8>>(Body::from_stream(slowly), 1 << 20, unfinished());
+        let arrived = Box::pin(read).next().await.unwrap().unwrap();
+        assert_eq!(arrived.message.len(), 800 << 10);
     }
 
     #[tokio::test(start_paused = true)]

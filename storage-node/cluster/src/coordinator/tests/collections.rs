@@ -71,8 +71,8 @@ async fn the_record_of_a_set_is_sent_once() {
     cluster.take_traffic();
     add(node, "second").await.unwrap();
     let (messages, _) = cluster.take_traffic();
-    // One may go to the owner that makes the change, which tells the other two, and finds a witness.
-    assert!(messages <= 4, "{messages} messages for one member");
+    // One may go to the owner that makes the change, which tells the other two.
+    assert!(messages <= 3, "{messages} messages for one member");
 }
 
 #[tokio::test]

@@ -23,7 +23,7 @@ async fn a_write_goes_to_each_other_owner_once() {
         let write = ask.clone().context(&seen);
         cluster.nodes[node].put(&write, &value).await.unwrap();
         let (messages, bytes) = cluster.take_traffic();
-        assert_eq!(messages, expected + 1, "one more finds a witness");
+        assert_eq!(messages, expected);
         assert!(
             bytes <= expected * (VALUE_BYTES + BESIDE_BYTES),
             "{bytes} bytes in {messages} messages"

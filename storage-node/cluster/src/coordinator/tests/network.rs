@@ -95,9 +95,13 @@ impl Network {
         let responder = self.responders.lock().get(&to).cloned();
         let responder = responder.ok_or(PeerCallError::NotSent("there is no such node"))?;
         let left = deadline.saturating_duration_since(SystemClock.now());
+        // How many requests it takes to find a witness depends on how soon the first is answered.
+        let counts = !matches!(call.body, request::Body::Reach(_));
         let request = call.into_request(1, left);
         let request = request.encode_to_vec();
-        self.count(1, request.len());
+        if counts {
+            self.count(1, request.len());
+        }
         let request = Request::decode(Bytes::from(request)).unwrap();
         // In a task of its own: the callee does not stop because the caller went away.
         let replied = tokio::spawn(async move {
@@ -114,7 +118,9 @@ impl Network {
             return Err(lost("the connection broke"));
         }
         let mut reply = reply.encode_to_vec();
-        self.count(0, reply.len());
+        if counts {
+            self.count(0, reply.len());
+        }
         if let Some(liar) = &mut *self.liar.lock() {
             liar.change("annulus.peer.v1.Reply", &mut reply);
         }

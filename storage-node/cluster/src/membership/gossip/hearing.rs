@@ -120,7 +120,13 @@ impl Gossip {
             } else {
                 Notice::Doubled(from)
             });
-        } else if told.order() > self.own.order() && !self.leaving {
+            return;
+        }
+        // This is all the evidence that a node has which knows no log position of this one.
+        if told.generation >= self.own.generation && !self.recognition.is_done() {
+            self.notices.push(Notice::Recognised(Verdict::LaterRun));
+        }
+        if told.order() > self.own.order() && !self.leaving {
             self.own.generation = told.generation.saturating_add(1);
             self.own.standing = MemberStatus::default();
             self.own.heartbeat += 1;

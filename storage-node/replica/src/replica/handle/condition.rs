@@ -145,11 +145,6 @@ impl Replica {
         self.shared.is_sole.store(is_sole, Ordering::Release);
     }
 
-    /// Returns what [`Self::set_sole`] has set.
-    pub fn is_sole(&self) -> bool {
-        self.shared.is_sole.load(Ordering::Acquire)
-    }
-
     /// Returns an error for keys whose owners agree on each change, while [`Self::set_sole`] is false. Otherwise each
     /// of two processes could form a majority with another owner.
     pub(in crate::replica) fn check_sole(&self, address: &KeyAddress) -> Result<(), ReplicaError> {
@@ -157,7 +152,7 @@ impl Replica {
         // injected bugs.
         let votes_at_once = [Mistake::TwinVotes, Mistake::PromisesForgotten];
         if !address.keyspace().is_strong()
-            || self.is_sole()
+            || self.shared.is_sole.load(Ordering::Acquire)
             || votes_at_once.into_iter().any(mistake::is_made)
         {
             return Ok(());
@@ -189,11 +184,15 @@ impl Replica {
             .unwrap_or_default()
     }
 
-    /// Stores what this node knows about other nodes' disks. It is on disk with the next synced write.
+    /// Stores what this node knows about other nodes' disks. It is on disk after the next [`Self::trim_log`].
     pub async fn remember(&self, record: Bytes) -> Result<(), ReplicaError> {
         let batch = Batch::of_meta(OTHERS_KEY, record);
         self.on_engine(move |engine| engine.write(&batch, Persistence::Buffered))
-            .await
+            .await?;
+        if let Some(mark) = &*self.shared.high_water.lock() {
+            mark.buffered(self.shared.engine.sequence());
+        }
+        Ok(())
     }
 
     /// Shuts the node down for this reason, although nothing is wrong with its disk.

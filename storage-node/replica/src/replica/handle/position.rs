@@ -89,6 +89,16 @@ impl Replica {
         lacked.raise(Some(known));
     }
 
+    /// Notes that another node has heard a run that this disk lacks, and knows no position of it.
+    pub fn lacks_a_run(&self) {
+        let Positions { history, lacked } = &self.shared.positions;
+        let history = history.read();
+        if !history.begins_anew() && !mistake::is_made(Mistake::OlderDiskServes) {
+            self.shared.vnodes.set_older(true);
+            lacked.raise(Some(LogPosition::default()));
+        }
+    }
+
     /// Waits until the disk turns out to lack a position.
     pub async fn finds_loss(&self) {
         let lacked = &self.shared.positions.lacked;
