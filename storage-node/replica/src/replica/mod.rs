@@ -119,8 +119,8 @@ pub use operation::{
 pub use rebuilding::{Origin, Page, Rebuilding, Source, owners_needed};
 #[cfg(feature = "simulation")]
 pub use record::decode as decode_record;
-#[cfg(feature = "simulation")]
 pub use request_ids::FirstTry;
+#[cfg(feature = "simulation")]
 pub use stage::joined_key;
 #[cfg(feature = "simulation")]
 pub use stored_tree::recompute as recompute_tree;
