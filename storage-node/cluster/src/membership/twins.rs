@@ -1,6 +1,6 @@
 //! Detects whether this process is the only one that runs as this node: pure.
 //!
-//! It relies on what other nodes answer about other runs of this node ([`super::runs`]). Of two processes, the one that
+//! The check uses what other nodes say about other runs of this node ([`super::runs`]). Of two processes, the one that
 //! came later ends.
 
 use std::collections::BTreeSet;
@@ -23,7 +23,7 @@ const HEARD_WITHIN: Duration = Duration::from_secs(3);
 /// Time within which a second process was told to stop, if any node hears both.
 const TOLD_WITHIN: Duration = Duration::from_secs(10);
 
-/// What is known so far about other processes of this node.
+/// Tracks the evidence of other processes that run as this node.
 #[derive(Debug, Default)]
 pub(super) struct Twins {
     began: Option<Duration>,

@@ -1,6 +1,6 @@
 //! The budget for the memory that clients can make a node hold.
 //!
-//! It is a fixed part of the container's memory limit, and is cut into shares: for requests, for responses, and so on. So
+//! The budget is a fixed part of the container's memory limit, cut into shares: for requests, responses and so on. So
 //! none can take the memory that another needs to finish. The same two rules hold in each share:
 //! - large reservations leave a quarter to small ones;
 //! - while half of what large ones may have is taken, a client that keeps the node waiting for [`GRACE`] loses what it holds.
