@@ -203,8 +203,8 @@ impl Node {
         let (parts, transport) = connect(config, &around, clock, &data, takes_part);
         let mut registry = around.registry;
         let between_sites = sites.certificates();
-        let (sites, other_sites) = sites.connect(config, &parts, &mut registry);
         let agreement = agree(config, &parts, &data, &around.context_key);
+        let (sites, other_sites) = sites.connect(config, (&parts, &agreement), &mut registry);
         let disks = DiskStanding::registered(&mut registry);
         let inputs = Inputs {
             own,
@@ -241,6 +241,7 @@ impl Node {
             anti_entropy: components.anti_entropy,
             reaping: components.reaping,
             moves: components.moves,
+            repairs: components.repairs,
             disks,
             coordinator: components.coordinator,
             consistency: config.consistency,

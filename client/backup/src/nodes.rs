@@ -28,6 +28,7 @@ use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
 use crate::clock;
+use crate::format::Manifest;
 use crate::format::Origin;
 use crate::keyspaces::Kept;
 use crate::objects::OBJECT_BYTES;
@@ -363,14 +364,17 @@ impl Held {
         self.call(node, CopiesClient::read_states, asked).await
     }
 
-    /// Merges keys' states into a node's copies.
+    /// Merges keys' states from a backup into a node's copies.
     pub(crate) async fn merge(
         &self,
         node: NodeIndex,
-        records: Vec<KeyRecord>,
+        (source, records): (&Manifest, Vec<KeyRecord>),
     ) -> Result<(), NodeFailed> {
-        let epoch = self.placement.epoch().0;
-        let asked = MergeStatesRequest { epoch, records };
+        let asked = MergeStatesRequest {
+            epoch: self.placement.epoch().0,
+            records,
+            source_cluster_id: source.cluster.id.to_string(),
+        };
         self.call(node, CopiesClient::merge_states, asked).await?;
         Ok(())
     }

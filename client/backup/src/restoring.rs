@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use annulus_proto::admin::v1::KeyRecord;
 use futures::future::try_join_all;
 
+use crate::format::Manifest;
 use crate::keyspaces::Kept;
 use crate::nodes::{Held, Nodes};
 use crate::reading::{Damage, Reading};
@@ -37,7 +38,7 @@ pub async fn restore(
     let there: BTreeMap<&str, &str> = there.collect();
     let merge = async |records: Vec<KeyRecord>| {
         for part in records.chunks(MERGED_AT_ONCE) {
-            merge(nodes, &there, part).await?;
+            merge(nodes, &there, (reading.manifest, part)).await?;
         }
         Ok(())
     };
@@ -58,7 +59,7 @@ pub async fn restore(
 async fn merge(
     nodes: &Nodes<'_>,
     there: &BTreeMap<&str, &str>,
-    records: &[KeyRecord],
+    (source, records): (&Manifest, &[KeyRecord]),
 ) -> anyhow::Result<()> {
     let merged = nodes.insist(async |held: &Held| {
         let placement = &held.placement;
@@ -73,7 +74,7 @@ async fn merge(
         }
         let shares = placement.node_indexes().zip(shares);
         let shares = shares.filter(|(_, share)| !share.is_empty());
-        let merges = shares.map(|(owner, share)| held.merge(owner, share));
+        let merges = shares.map(|(owner, share)| held.merge(owner, (source, share)));
         try_join_all(merges).await?;
         anyhow::Ok(())
     });

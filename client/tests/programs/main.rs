@@ -6,6 +6,7 @@
     reason = "a test fails by panicking, in its helpers too"
 )]
 
+mod accepted_losses;
 mod at_scale;
 mod attempts;
 mod backup;

@@ -12,7 +12,7 @@ use thiserror::Error;
 /// Identity of one vnode's data, random, made together with that data (rule V1).
 ///
 /// A wiped, rebuilt or restored vnode gets a new one: an id stands for an unbroken memory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Display)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Display)]
 #[display("{_0:016x}")]
 pub struct VnodeId(pub u64);
 

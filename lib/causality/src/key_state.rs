@@ -10,7 +10,7 @@
 //!
 //! **Retries.** Two vnodes may each write the same request. Both siblings stay in the state, and [`KeyState::live`]
 //! shows the one with the smaller dot. The context covers both, so the next write replaces both. If one of them was
-//! replaced before the other arrived, the other is hidden for as long as the key remembers the request. Removing one of
+//! replaced before the other arrived, the other is hidden while the key remembers the request, and withdrawn later. Removing one of
 //! them in the merge would not be associative: a third replica may know that the smaller dot was replaced, and then the
 //! order of merging would decide whether the larger one survives.
 //!
@@ -144,6 +144,21 @@ impl KeyState {
             (newest.stamp.ms() + MAX_SKEW_MS).saturating_sub(since_ms) > RECENT_REQUESTS_WINDOW_MS
         });
         self.known_request(id).is_none() && (by_number || by_age)
+    }
+
+    /// Returns the siblings whose requests are too old for the key to remember. If such a one has come late, it may be the
+    /// first try of a request whose retry was replaced long ago.
+    pub fn unremembered(&self) -> impl Iterator<Item = (Dot, RequestId)> {
+        let several = self.siblings.iter().filter(|_| self.siblings.len() > 1);
+        let named = several.filter_map(|it| Some((it.dot, it.request_id?)));
+        named.filter(|(_, id)| self.recent.find(*id).is_none())
+    }
+
+    /// Replaces a sibling by nothing, unless it is the last. All replicas follow when they merge this state.
+    pub fn withdraw(&mut self, dot: Dot) {
+        if self.siblings.len() > 1 {
+            self.siblings.retain(|sibling| sibling.dot != dot);
+        }
     }
 
     /// Merges another replica's state into this one. The result knows every event that either knew.
@@ -321,7 +336,7 @@ impl KeyState {
     }
 
     fn written_by(&self, id: RequestId) -> Option<&Sibling> {
-        self.siblings.iter().find(|it| it.request_id == Some(id))
+        self.siblings.iter().find(|it| it.is_of(id))
     }
 
     fn dots(&self) -> impl Iterator<Item = Dot> {
@@ -343,10 +358,8 @@ impl KeyState {
         let Some(id) = sibling.request_id.filter(|_| self.siblings.len() > 1) else {
             return false;
         };
-        let replaced = |recent: &RecentRequest| recent.id == id && !self.has(recent.dot);
-        self.siblings[..at]
-            .iter()
-            .any(|earlier| earlier.request_id == Some(id))
+        let replaced = |recent: &RecentRequest| recent.id.is_same(id) && !self.has(recent.dot);
+        self.siblings[..at].iter().any(|earlier| earlier.is_of(id))
             || self.recent.as_slice().iter().any(replaced)
     }
 }

@@ -45,7 +45,7 @@ impl RecentRequests {
     pub(crate) fn find(&self, id: RequestId) -> Option<Dot> {
         self.entries
             .iter()
-            .filter(|entry| entry.id == id)
+            .filter(|entry| entry.id.is_same(id))
             .map(|entry| entry.dot)
             .min()
     }

@@ -79,15 +79,53 @@ impl RequestId {
     /// Upper half of `client` in the ids of clients that say the age of each retry.
     const DATED: u64 = 0x4441_5445 << 32;
 
+    /// Upper half of `client` in the ids of their retries, as they are stored.
+    const RETRIED: u64 = 0x5245_5452 << 32;
+
     /// Returns an id whose client promises to say the age of each retry. Of `client`, only the lower half is used.
     pub const fn dated(client: u64, sequence: u64) -> Self {
-        let client = Self::DATED | (client & 0xFFFF_FFFF);
-        Self { client, sequence }
+        Self { client, sequence }.marked(Self::DATED)
     }
 
     /// Whether a try that says no age is known to be the first. If not, the key's owners have to remember the id.
     pub const fn is_dated(self) -> bool {
         self.client >> 32 == Self::DATED >> 32
+    }
+
+    /// Returns the id under which a retry is written whose first try may lie at an owner that can't be asked. It names the
+    /// same request, and tells all owners to remember it.
+    #[must_use]
+    pub const fn retried(self) -> Self {
+        if self.is_dated() {
+            self.marked(Self::RETRIED)
+        } else {
+            self
+        }
+    }
+
+    /// Whether the id is one of [`Self::retried`].
+    pub const fn is_retried(self) -> bool {
+        self.client >> 32 == Self::RETRIED >> 32
+    }
+
+    /// Returns the id that the request's client gave it.
+    #[must_use]
+    pub const fn original(self) -> Self {
+        if self.is_retried() {
+            self.marked(Self::DATED)
+        } else {
+            self
+        }
+    }
+
+    /// Whether both ids name the same request.
+    pub fn is_same(self, other: Self) -> bool {
+        self.original() == other.original()
+    }
+
+    const fn marked(self, mark: u64) -> Self {
+        let client = mark | (self.client & 0xFFFF_FFFF);
+        Self { client, ..self }
     }
 }
 
@@ -113,6 +151,11 @@ pub struct Sibling {
 }
 
 impl Sibling {
+    /// Whether this request wrote it.
+    pub(crate) fn is_of(&self, id: RequestId) -> bool {
+        self.request_id.is_some_and(|own| own.is_same(id))
+    }
+
     /// Whether the value has expired.
     pub fn is_expired(&self, now_ms: u64) -> bool {
         self.expires_at_ms.is_some_and(|at| at <= now_ms)

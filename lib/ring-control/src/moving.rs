@@ -30,11 +30,11 @@ mod presence;
 mod progress;
 mod target;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use annulus_ring::{
-    Advance, Batch, Change, MoveLimits, Node, NodeId, NodeState, PartitionId, Placement, PlanError,
-    PlannedMove, RoundError, Rules, WaitReason, advance, next_batch_except, next_members,
+    Advance, Batch, Change, MoveLimits, Node, NodeId, NodeState, Placement, PlanError, PlannedMove,
+    RoundError, Rules, WaitReason, advance, next_batch_except, next_members,
 };
 
 pub use approval::PlanSummary;
@@ -45,7 +45,7 @@ pub use progress::Remaining;
 use crate::moving::approval::{plan_id, summary};
 use crate::moving::ending_disks::EndingDisks;
 use crate::moving::evidence::evidence;
-use crate::moving::losses::{destroyed_partitions, has_lost_disk};
+use crate::moving::losses::has_lost_disk;
 use crate::moving::progress::remaining;
 use crate::moving::target::{Target, target};
 use crate::view::{Desired, Observed};
@@ -115,11 +115,9 @@ pub(crate) fn plan_change(
     losses: &Losses,
 ) -> (Option<Moving>, Option<Placement>) {
     let target = target(ring, observed, desired, losses);
-    let destroyed = destroyed_partitions(ring, observed);
     let ending = EndingDisks::of(ring, observed);
     let planned = next_batch(ring, &target, desired.limits, |it| {
-        // A new owner of such a partition would never serve, and the next move would wait for it and keep its room for ever.
-        (it.add.is_some() && destroyed.contains(&it.partition)) || ending.awaited_by(it).is_some()
+        ending.awaited_by(it).is_some()
     });
     let plan_id = plan_id(observed, desired, &target.goal());
     let approved = desired.begins_by_itself || observed.approved.as_ref() == Some(&plan_id);
@@ -150,9 +148,7 @@ pub(crate) fn plan_change(
         plan_id,
         awaits_approval: pending,
         remaining: remaining(ring, observed, left),
-        waits: lost_data(ring, &destroyed)
-            .into_iter()
-            .chain(to_be_named(ring, observed, desired.rules, losses, &stages))
+        waits: to_be_named(ring, observed, desired.rules, losses, &stages)
             .chain(away.unwrap_or_default())
             .chain(ending.waits(&target.on_the_way()))
             .chain(waits(&target, &stages, observed))
@@ -247,17 +243,6 @@ fn phase(ring: &Placement, target: &Target, left: usize, pending: bool, blocked:
     } else {
         Phase::Leaving
     }
-}
-
-/// Reports the partitions whose owners are all destroyed. Those with a move are left out: its new owner may have a copy.
-fn lost_data(ring: &Placement, destroyed: &BTreeSet<PartitionId>) -> Option<String> {
-    let mut lost = destroyed.iter().filter(|it| ring.move_of(**it).is_none());
-    let first = lost.next()?;
-    let count = 1 + lost.count();
-    Some(format!(
-        "all owners of {count} partitions are destroyed (the first is {first}), so their data is lost: restore a \
-         backup into a new cluster. Until then, keep these disks named as destroyed, and add any further lost disk"
-    ))
 }
 
 /// Asks a person to name lost disks as destroyed, where moves cannot go on until then.

@@ -20,7 +20,7 @@ use crate::membership::{GossipOptions, Membership, MembershipMetrics, Membership
 use crate::moves::{MoveMetrics, MoveOptions, Moves};
 use crate::parts::NodeParts;
 use crate::reaping::{Pace, Reaper, ReapingMetrics, ReapingStatus};
-use crate::rebuild::{RebuildMetrics, RebuildOptions, Rebuilder};
+use crate::rebuild::{RebuildMetrics, RebuildOptions, Rebuilder, Repairs};
 use crate::responder::Responder;
 use crate::sites::OtherSites;
 use crate::slow_disk::{Comparer, DiskStanding, SlowDiskRules};
@@ -106,6 +106,7 @@ pub struct Components {
     pub membership: Membership,
     pub anti_entropy: AntiEntropy,
     pub moves: Moves,
+    pub repairs: Repairs,
     pub reaping: ReapingStatus,
     /// The jobs that were not started yet.
     jobs: Arc<Mutex<BTreeMap<Job, BoxFuture<'static, ()>>>>,
@@ -135,7 +136,7 @@ impl Components {
         let anti_entropy = AntiEntropy::new(parts, settings.anti_entropy, metrics.anti_entropy);
         let scrub_settings = settings.anti_entropy.scrub();
         let scrub = Scrub::new(parts, scrub_settings, anti_entropy.clone(), metrics.scrub);
-        let rebuilder = Rebuilder::new(parts, settings.rebuild, metrics.rebuild);
+        let repairs = Repairs::new(parts, settings.rebuild, metrics.rebuild);
         let comparer = Comparer::new(parts, settings.slow_disk, inputs.disks.clone());
         let moves = Moves::new(parts, settings.moves, settings.move_rate, metrics.moves);
         let reaper = Reaper::new(
@@ -151,14 +152,20 @@ impl Components {
             (Job::Gossip, membership.clone().run().boxed()),
             (Job::AntiEntropy, anti_entropy.clone().run().boxed()),
             (Job::Scrub, scrub.run().boxed()),
-            (Job::Rebuilding, rebuilder.run().boxed()),
+            (
+                Job::Rebuilding,
+                Rebuilder::new(repairs.clone()).run().boxed(),
+            ),
             (Job::DiskComparison, comparer.run().boxed()),
             (Job::Moves, moves.clone().run().boxed()),
             (Job::Settling, coordinator.clone().settle_forever().boxed()),
             (Job::HotKeys, coordinator.clone().watch_heat().boxed()),
             (
                 Job::Reaping,
-                reaper.beside(inputs.other_sites).run().boxed(),
+                reaper
+                    .beside(inputs.other_sites, inputs.agreement.clone())
+                    .run()
+                    .boxed(),
             ),
         ]);
         if let Some(agreement) = inputs.agreement.clone() {
@@ -171,6 +178,7 @@ impl Components {
             membership,
             anti_entropy,
             moves,
+            repairs,
             reaping,
             jobs: Arc::new(Mutex::new(jobs)),
             tasks: parts.tasks.clone(),

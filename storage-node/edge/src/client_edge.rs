@@ -234,7 +234,9 @@ impl ClientEdge {
             Change::Create { name, .. } => ("create", name),
             Change::Set { name, .. } => ("change", name),
             Change::Delete { name, .. } => ("delete", name),
-            Change::Voters => return self.0.agreement.change(change, deadline).await,
+            Change::Voters | Change::Histories(_) => {
+                return self.0.agreement.change(change, deadline).await;
+            }
         };
         let deed = format!("{verb} keyspace {name}");
         // The user may have been removed by the time the change is done.

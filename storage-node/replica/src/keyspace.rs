@@ -5,6 +5,7 @@
 //! | `rules` | the rules that users can set |
 //! | `document` | the document that lists all keyspaces of a ring, with its version |
 //! | `change` | changes of that document (pure) |
+//! | `history` | which other sites a keyspace may exchange keys with (pure) |
 //! | `known` | the keyspaces that this node knows, for fast lookup by requests |
 //! | `examples` | documents for tests |
 //!
@@ -17,11 +18,15 @@ pub mod change;
 pub mod document;
 #[cfg(any(test, feature = "simulation"))]
 pub mod examples;
+pub mod history;
 mod known;
 mod rules;
 
+use std::sync::Arc;
+
 use annulus_proto::model::{Consistency, KeyspaceName, TimeToLive};
 
+use self::history::History;
 pub use annulus_causality::ConflictPolicy;
 pub use known::Keyspaces;
 pub use rules::KeyspaceRules;
@@ -74,6 +79,8 @@ pub struct Keyspace {
     pub evict: Option<Eviction>,
     /// For a cache: limit for its size on one node, in bytes. 0: as much as the disk has to spare.
     pub max_bytes: u64,
+    /// Which other sites it has exchanged keys with.
+    pub history: Arc<History>,
 }
 
 impl Keyspace {
@@ -90,6 +97,7 @@ impl Keyspace {
             allow_sloppy: false,
             evict: None,
             max_bytes: 0,
+            history: Arc::default(),
         }
     }
 

@@ -35,12 +35,24 @@ pub enum Mistake {
     DamageReadsAsAbsent,
     /// An unreadable part of a replica is taken for its end.
     UnreadableIsTheEnd,
+    /// A vnode answers for the keys that its sources could not give it.
+    UnprovenServes,
+    /// A hint from before the horizon is merged.
+    HintBehindHorizon,
+    /// An older disk keeps and passes on the keys whose tombstones the other owners have removed.
+    DiskBehindHorizon,
+    /// A site that has missed removals of tombstones may send keys.
+    SiteBehindHorizon,
+    /// Sites match keyspaces by their names alone.
+    IncarnationsConfused,
     /// A node continues after a failed log write.
     FailedSyncIgnored,
     /// A retried write becomes a second event.
     RetryMintsAgain,
     /// After a lost answer, a coordinator hands a write to the next owner as if it were new.
     SecondTryIsNew,
+    /// A first try that an owner brings late stays, although its retry was replaced.
+    FirstTryReturns,
     /// A vnode uses one counter for all its keys.
     OneCounterForVnode,
     /// A merged state loses its expiry.

@@ -1,5 +1,6 @@
 //! Replication between sites: the port for other sites, and the tasks that send to them.
 
+use annulus_cluster::agreement::Agreement;
 use annulus_cluster::coordinator::Coordinator;
 use annulus_cluster::net::Network;
 use annulus_cluster::parts::NodeParts;
@@ -59,7 +60,7 @@ impl SitesPort {
     pub(super) fn connect(
         self,
         config: &Config,
-        node: &NodeParts,
+        (node, agreement): (&NodeParts, &Agreement),
         registry: &mut Registry,
     ) -> (Option<SitesServing>, OtherSites) {
         let Some(open) = self.0 else {
@@ -69,6 +70,7 @@ impl SitesPort {
         let parts = SitesParts {
             settings: config.sites.settings(),
             node: node.clone(),
+            agreement: agreement.clone(),
             network: open.network,
             certificates: open.certificates.clone(),
             metrics,
@@ -103,7 +105,7 @@ impl SitesServing {
         let pace = config.reaping.pace(&config.limits);
         let door = SitesDoor {
             coordinator,
-            reaping: ForSites::new(config.sites.name.clone(), node.clone(), pace),
+            reaping: ForSites::new(&self.parts, pace),
             time: OwnTime::new(node.randomness.u64(), node.clock.now()),
             recent: config.hints.ttl,
             sites: self.parts,

@@ -14,8 +14,8 @@ use annulus_cluster::coordinator::Coordinator;
 use annulus_cluster::peer::{MAX_MESSAGE_BYTES, MAX_TOMBSTONES};
 use annulus_cluster::reaping::ForSites;
 use annulus_cluster::sites::{
-    CALL_TIMEOUT, MOST_RECORDS, MOST_UNPACKED_BYTES, OwnTime, ROUTINE_PAUSE, ROUTINE_STEP,
-    SitesParts, read_keyspace, read_record, tell_filling,
+    CALL_TIMEOUT, MOST_RECORDS, MOST_UNPACKED_BYTES, Meeting, OwnTime, ROUTINE_PAUSE, ROUTINE_STEP,
+    SitesParts, check_donor, read_keyspace, read_record, tell_filling,
 };
 use annulus_proto::model::{Consistency, ErrorCode, RequestError};
 use annulus_proto::site::v1::sites_server::{Sites, SitesServer};
@@ -150,14 +150,17 @@ impl SitesDoor {
         Some(deadline.min(now + left.min(CALL_TIMEOUT)))
     }
 
-    /// Merges one state. `is_dated`: whether the deadline counts from the reading of the state.
+    /// Merges one state from a cluster. `is_dated`: whether the deadline counts from the reading of the state.
     async fn merge_one(
         &self,
-        (sent, is_dated): (RecordState, bool),
+        (cluster, sent, is_dated): (&str, RecordState, bool),
         terms: (Option<Consistency>, Instant),
     ) -> Result<(), RequestError> {
         let known = (&*self.sites.node.keyspaces, &self.sites.node.site_notes);
         let record = read_record(sent.record, known)?;
+        if let Some(donor) = sent.donor {
+            check_donor(&record.0, cluster, donor)?;
+        }
         let state = KeyState::decode(&sent.state);
         let state = state.map_err(|error| {
             let message = format!("state: {error}");
@@ -217,23 +220,30 @@ impl Sites for SitesDoor {
         self.admit(sites, request.keyspaces.len())?;
         let known = (&*self.sites.node.keyspaces, &self.sites.node.site_notes);
         let cluster_id = self.meet(&request.from, &request.cluster_id)?;
-        let (mut refused, mut made) = (Vec::new(), Vec::new());
+        let (mut refused, mut made, mut incarnations) = (Vec::new(), Vec::new(), Vec::new());
+        let mut meeting = Meeting::new(cluster_id.clone());
         for (place, shared) in (0_u32..).zip(&request.keyspaces) {
-            match read_keyspace((&shared.name, &shared.conflict), known) {
-                Ok(keyspace) => made.push(keyspace.name.made().unwrap_or(0)),
+            let keyspace = match read_keyspace((&shared.name, &shared.conflict), known) {
+                Ok(keyspace) => Some(keyspace),
                 Err(error)
                     if matches!(error.code, ErrorCode::InvalidArgument | ErrorCode::Conflict) =>
                 {
-                    refused.push(place);
-                    made.push(0);
+                    None
                 }
                 // This node does not know the keyspace yet, but another node may.
                 Err(error) => return Err(Status::unavailable(error.to_string())),
+            };
+            made.push(keyspace.as_ref().and_then(|it| it.name.made()).unwrap_or(0));
+            incarnations.push(keyspace.as_ref().map_or_default(|it| meeting.tell(it)));
+            if keyspace.is_none_or(|it| meeting.hear(&it, &shared.incarnation).is_err()) {
+                refused.push(place);
             }
         }
+        meeting.end(&self.sites).await;
         Ok(Response::new(ShareResponse {
             refused,
             made,
+            incarnations,
             unwitnessed_start_ms: self.sites.node.replica.renamed_at_ms(),
             cluster_id,
             sites: Vec::from_iter(self.sites.node.site_notes.names(&self.sites.settings.name)),
@@ -262,8 +272,12 @@ impl Sites for SitesDoor {
         // What a site was sent while it joined must be seen by quorum reads, and must not wait for all owners.
         let is_joining = self.sites.node.site_notes.gate().is_joining();
         let level = (by_majority || is_joining).then_some(Consistency::Quorum);
+        let caller = &*request.cluster_id;
         let merge = |(place, sent)| async move {
-            let Err(error) = self.merge_one((sent, is_dated), (level, deadline)).await else {
+            let Err(error) = self
+                .merge_one((caller, sent, is_dated), (level, deadline))
+                .await
+            else {
                 return (place, String::new());
             };
             tracing::debug!(%error, "a state of another site was not taken");

@@ -74,7 +74,11 @@ async fn what_copies_hold_is_told_by_sums_and_can_be_brought_to_another_ring() {
         assert_eq!(hash, told.iter().fold(0, |hash, slice| hash ^ slice.hash));
         let keys: u32 = told.iter().map(|slice| slice.keys).sum();
         assert_eq!(records.len(), keys as usize);
-        let brought = MergeStatesRequest { epoch: 1, records };
+        let brought = MergeStatesRequest {
+            source_cluster_id: String::new(),
+            epoch: 1,
+            records,
+        };
         let merged = there.merge_states(brought.clone()).await.unwrap();
         assert_eq!(merged.into_inner().changed, u64::from(keys));
         let again = there.merge_states(brought).await.unwrap();
@@ -108,6 +112,7 @@ async fn copies_are_closed_to_callers_of_another_placement() {
         ..KeyRecord::default()
     };
     let brought = MergeStatesRequest {
+        source_cluster_id: String::new(),
         epoch: 1,
         records: vec![unknown],
     };
@@ -129,7 +134,11 @@ async fn what_is_restored_at_a_site_counts_in_its_lag_and_reaches_the_others() {
     let mut there = copies(fra, 0).await;
     for partition in 0..PARTITIONS {
         let (records, _) = records(&lost, 0, partition).await;
-        let brought = MergeStatesRequest { epoch: 1, records };
+        let brought = MergeStatesRequest {
+            source_cluster_id: String::new(),
+            epoch: 1,
+            records,
+        };
         there.merge_states(brought).await.unwrap();
     }
     assert!(figure(fra, 0, "lag_seconds").await > 0.0);
@@ -158,6 +167,7 @@ async fn a_merge_that_is_given_up_halfway_counts_in_the_lag() {
     two.until_even().await;
     two.cut(true);
     let brought = MergeStatesRequest {
+        source_cluster_id: String::new(),
         epoch: 1,
         records: brought,
     };

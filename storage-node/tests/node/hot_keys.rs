@@ -26,6 +26,7 @@ async fn a_key_takes_the_context_that_it_gave_after_a_thousand_crashes() {
     for node in 0..3 {
         let admin = format!("http://{}", trio.addresses(node).admin);
         let brought = MergeStatesRequest {
+            source_cluster_id: String::new(),
             epoch: 1,
             records: vec![record.clone()],
         };

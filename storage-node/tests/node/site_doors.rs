@@ -71,6 +71,7 @@ async fn the_certificate_of_a_site_opens_shared_keyspaces_and_nothing_else() {
     assert!(may_install(&own("annulus://c-0/operator"), at.admin).await);
     let mut door = SitesClient::new(dial(&ams, two.wires[0].address).await.unwrap());
     let keyspaces = [("data", "lww"), ("kv", "siblings")].map(|(name, conflict)| SharedKeyspace {
+        incarnation: bytes::Bytes::new(),
         name: name.to_owned(),
         conflict: conflict.to_owned(),
     });

@@ -355,7 +355,16 @@ async fn a_keyspace_that_the_other_site_lacks_holds_up_no_other_and_follows_once
     let deleted = two.clusters[1].send(0, "DELETE", ORDERS, "").await;
     assert_eq!(deleted.status, 204, "{deleted:?}");
     make(1).await;
-    until(async || two.clusters[1].get(0, ORDER).await.body["value"] == 1).await;
+    for site in 0..2 {
+        until(async || two.figure(site, 0, "refused_keyspaces").await > 0.0).await;
+    }
+    assert_eq!(two.clusters[1].get(0, ORDER).await.status, 404);
+    let deleted = two.clusters[0].send(0, "DELETE", ORDERS, "").await;
+    assert_eq!(deleted.status, 204, "{deleted:?}");
+    make(0).await;
+    let written = two.clusters[0].send(0, "PUT", ORDER, r#"{"value": 2}"#);
+    assert_eq!(written.await.status, 200);
+    until(async || two.clusters[1].get(0, ORDER).await.body["value"] == 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -533,6 +542,7 @@ async fn a_state_that_may_be_too_old_is_not_merged() {
     let client = SitesClient::connect(format!("http://{}", two.wires[0].address));
     let mut client = client.await.unwrap();
     let state = RecordState {
+        donor: None,
         record: Some(Record {
             keyspace: "data".to_owned(),
             conflict: "lww".to_owned(),
@@ -570,6 +580,7 @@ async fn a_few_compressed_bytes_take_little_memory() {
         from: "ams".to_owned(),
         to: "fra".to_owned(),
         states: vec![RecordState {
+            donor: None,
             record: None,
             state: vec![0; bytes].into(),
         }],

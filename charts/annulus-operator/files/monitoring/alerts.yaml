@@ -159,7 +159,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.namespace }}/{{ $labels.pod }} makes no progress with repairing its replicas'
-          description: 'Repair has made no progress for an hour with replicas that are damaged, or that no other owner is known to have: their other owners are down, full or damaged themselves. Bring those back. Lose no further disk.'
+          description: 'Repair has made no progress for an hour with replicas that are damaged, or that no other owner is known to have: their other owners are down, full or damaged themselves. Bring those back, or see `annulus accept-loss`. Lose no further disk.'
       - alert: AnnulusCopiesNotCompared
         expr: annulus_node_anti_entropy_overdue_pairs > 0
         for: 30m
@@ -222,7 +222,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.namespace }}/{{ $labels.kvcluster }}: the site {{ $labels.site }} lacks writes'
-          description: 'Another site lacks writes: applications that fail over to it read stale data. It catches up by itself once it is reachable. The nodes'' log says why it is not.'
+          description: 'Another site lacks writes: applications that fail over to it read stale data. It catches up by itself once it is reachable, unless it is refused. The nodes'' log says why it is not.'
       - alert: AnnulusKeyspaceNotReady
         expr: max by (namespace, kvcluster, kvkeyspace) (annulus_operator_keyspace_ready) == 0
         for: 15m

@@ -33,7 +33,7 @@ const PING_AFTER: Duration = Duration::from_secs(10);
 const PING_WITHIN: Duration = Duration::from_secs(20);
 
 /// Largest answer that is accepted, in bytes; the placement of the largest ring fits.
-const MAX_ANSWER_BYTES: usize = 16 << 20;
+pub(crate) const MAX_ANSWER_BYTES: usize = 16 << 20;
 
 /// TLS and credentials for reading nodes' copies of keys. Nodes that authenticate clients give these to users only;
 /// their status is public.

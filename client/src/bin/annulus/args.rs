@@ -12,8 +12,8 @@ use crate::exit::UsageError;
 use crate::output::Format;
 use crate::secret::Secret;
 use crate::{
-    admin, backup, bench, completion, delete, dev, endpoint, get, hot, keyspace, list, lock, node,
-    put, ring, status, text,
+    accept_loss, admin, backup, bench, completion, delete, dev, endpoint, get, hot, keyspace, list,
+    lock, node, put, ring, status, text,
 };
 
 /// Annulus: a distributed key-value store without a leader.
@@ -70,6 +70,7 @@ pub(crate) enum Command {
     Node(node::NodeArgs),
     #[command(subcommand)]
     Backup(backup::Backup),
+    AcceptLoss(accept_loss::AcceptLoss),
     Bench(bench::Bench),
     Completion(completion::Completion),
     Dev(dev::Dev),

@@ -9,6 +9,7 @@
     reason = "they panic where the stream is closed or full; print with `output`"
 )]
 
+mod accept_loss;
 mod admin;
 mod args;
 mod backup;
@@ -119,6 +120,7 @@ async fn run(args: Args) -> anyhow::Result<Exit> {
         Command::Ring(command) => ring::run(&connection, output, command).await,
         Command::Node(command) => node::run(&connection, output, command).await,
         Command::Backup(command) => backup::run(&connection, output, command).await,
+        Command::AcceptLoss(command) => accept_loss::run(&connection, output, &command).await,
         Command::Bench(command) => bench::run(&connection, output, command).await,
         Command::Completion(command) => completion::run(&command),
         Command::Dev(command) => dev::run(command).await,

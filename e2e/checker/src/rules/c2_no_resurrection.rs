@@ -3,14 +3,14 @@
 //! (`docs/design/replication.md`, "Versions"). And a value that no owner held at rest never returns, whatever its
 //! client was told.
 //!
-//! Values are identified by their dots, because a request that was written twice may correctly come back under its
-//! second dot. The value alone is enough if the request has only one dot, or if no owner held the value at rest: then
-//! no second write is on its way.
+//! Values are identified by their dots, because a request without an id that was written twice may come back under its
+//! second dot. The value alone is enough if the request takes effect once, or if no owner held the value at rest: then no
+//! second write is on its way.
 
 use crate::history::History;
 use crate::key_history::{KeyHistory, Reading, keys};
 use crate::look::Look;
-use crate::operation::{Operation, Shown, ValueId};
+use crate::operation::{Consistency, Operation, Shown, ValueId};
 use crate::removed::Removed;
 use crate::replacement::must_cover;
 use crate::violation::{Rule, Violation};
@@ -52,7 +52,7 @@ fn resurrected(
     reading: &Reading<'_>,
     (shown, put): (&Shown, Option<&Operation>),
 ) -> Option<Violation> {
-    let only = put.filter(|put| key.has_one_dot(put));
+    let only = put.filter(|put| key.has_one_dot(put) || takes_effect_once(put));
     let dots = only.map_or(&[][..], |put| key.dots_of(put));
     let read_by = Some(reading.consistency());
     let mut names = shown.dot.iter().chain(dots).copied();
@@ -71,6 +71,13 @@ fn resurrected(
     );
     let operations = put.into_iter().chain([remover, reading.operation]);
     Some(violation(key, what, operations))
+}
+
+/// Returns whether the put has a request id and needs a majority, and all its events are recorded. Whatever replaces one of
+/// them then replaces all.
+fn takes_effect_once(put: &Operation) -> bool {
+    let Consistency { n, w, .. } = put.consistency;
+    put.request.is_some() && put.events.is_some() && w > n / 2
 }
 
 /// Finds a value in an answer although no owner held it in an earlier snapshot at rest. A node that the ring has given

@@ -418,6 +418,11 @@ impl Model {
         let attempts = attempts.collect();
         let is_write = !matches!(kind, Kind::Get { .. });
         let events = std::mem::take(&mut self.events);
+        // The model's owners withdraw no first try. Two events of one write are lawful only without an id.
+        let request = (events.len() < 2).then_some(annulus_checker::RequestName {
+            client: 1,
+            sequence: number,
+        });
         let operation = Operation {
             id: OperationId(number),
             client: 1,
@@ -426,10 +431,7 @@ impl Model {
             policy: policy_of(self.policy),
             kind,
             consistency,
-            request: Some(annulus_checker::RequestName {
-                client: 1,
-                sequence: number,
-            }),
+            request,
             attempts,
             events: is_write.then_some(events),
         };

@@ -92,6 +92,14 @@ struct Watching {
 }
 
 impl Inner {
+    /// Returns whether the record may be one that an older disk drops because it is behind the horizon. C1 finds it if that
+    /// loses a write.
+    fn may_purge(&self, removed: &Removed<'_>) -> bool {
+        let is_unmended = self.lossy.get(&removed.node) == Some(&None);
+        is_unmended
+            && (removed.before.ended_at_ms().is_none() || self.restored.contains(&removed.node))
+    }
+
     fn look(&mut self, found: Result<(), Broken>) {
         if let Err(broken) = found {
             self.broken.get_or_insert(broken);
@@ -276,6 +284,9 @@ impl Observer for Invariants {
     fn removed(&self, removed: &Removed<'_>) {
         let mut others = self.others(removed);
         let mut inner = self.0.lock();
+        if inner.may_purge(removed) {
+            return;
+        }
         // An older disk holds less than its node has acknowledged, and answers nothing until it is repaired.
         others.retain(|(other, _)| !inner.restored.contains(other));
         let found = inner.reaped.removed(removed, &others);
@@ -284,6 +295,9 @@ impl Observer for Invariants {
 
     fn removed_in_crash(&self, removed: &Removed<'_>) {
         let mut inner = self.0.lock();
+        if inner.may_purge(removed) {
+            return;
+        }
         // Which owners the node knew of has ended with it, so their disks are not compared.
         let found = inner.reaped.removed(removed, &[]);
         inner.look(found);

@@ -401,7 +401,7 @@ fn serves_all(node: &SimNode, ring: &Placement) -> bool {
         let joins = ring
             .move_of(vnode.partition)
             .is_some_and(|it| it.add == own && it.stage < Stage::ReadNew);
-        (vnode.is_serving && !vnode.is_damaged) || joins
+        (vnode.is_serving && !vnode.is_damaged && !vnode.has_unproven) || joins
     });
     // An owner learns its vnodes when it starts, so without any it is not ready.
     let owns = own.is_some_and(|own| ring.partitions_of(own).next().is_some());

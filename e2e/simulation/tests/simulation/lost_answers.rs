@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures::future::join;
 use tokio::time::sleep;
 
-use crate::simulation::plan::Plan;
+use crate::simulation::plan::{Plan, no_hints};
 use crate::simulation::replaced;
 use crate::simulation::run::{arena, begin, in_simulation};
 use crate::simulation::two_losses::HEARD;
@@ -186,4 +186,71 @@ fn owners_that_forget_a_request_are_found() {
     );
     assert!(!is_unharmed_by_repeats(Some("first"), 8, Some(put)));
     assert!(!is_unharmed_by_repeats(None, 1, Some(delete)));
+}
+
+/// An owner makes a write that reaches no other, and fails. The client's retry is made elsewhere and replaced many times.
+/// Returns what the first read shows once the owner is back, an hour later.
+fn values_beside_a_late_first_try(mistake: Option<Mistake>) -> Vec<Bytes> {
+    let plan = Plan {
+        hints: no_hints(),
+        compared_every: None,
+        ..Plan::three_at_rest(mistake)
+    };
+    in_simulation(&plan, async {
+        let arena = arena(&plan);
+        begin(&plan, &arena).await;
+        sleep(HEARD).await;
+        let (space, key) = (KeyspaceName::kv(), Key::new("k").unwrap());
+        let [failed, other, third] = arena.cluster.nodes() else {
+            panic!("the plan has three nodes");
+        };
+        let mut named = Terms {
+            request_id: Some(RequestId::dated(7, 1)),
+            ..replaced::terms()
+        };
+        for to in [other, third] {
+            let network = arena.cluster.network();
+            network.set_way(failed.id(), to.id(), Way::Lossy(1_000));
+        }
+        let first = failed.put(&space, &key, "first".into(), &named).await;
+        assert_eq!(first.unwrap_err().outcome, Outcome::Unknown);
+        failed.crash();
+        arena.cluster.network().open_all();
+        sleep(HEARD).await;
+        named.tried_for = Some(2 * HEARD);
+        other
+            .put(&space, &key, "first".into(), &named)
+            .await
+            .unwrap();
+        let usual = replaced::terms();
+        let read = async |node: &SimNode| node.get(&space, &key, &usual).await.unwrap().state;
+        for round in 0..=RECENT_REQUESTS_MAX {
+            if round == RECENT_REQUESTS_MAX {
+                sleep(Duration::from_hours(1)).await;
+            }
+            let terms = Terms {
+                context: read(other).await.context(),
+                ..replaced::terms()
+            };
+            other
+                .put(&space, &key, "newer".into(), &terms)
+                .await
+                .unwrap();
+        }
+        third.crash();
+        failed.start().await.unwrap();
+        sleep(HEARD).await;
+        let state = read(failed).await;
+        state
+            .live(0)
+            .filter_map(|it| it.value(0).cloned())
+            .collect()
+    })
+}
+
+#[test]
+fn a_first_try_that_only_a_failed_owner_has_does_not_return_with_it() {
+    assert_eq!(values_beside_a_late_first_try(None), ["newer"]);
+    let values = values_beside_a_late_first_try(Some(Mistake::FirstTryReturns));
+    assert!(values.contains(&"first".into()), "{values:?}");
 }

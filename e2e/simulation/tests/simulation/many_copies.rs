@@ -129,7 +129,7 @@ async fn nothing_is_missed(plan: &Plan, losses: [Loss; 2]) -> bool {
     }
     for (node, loss) in losers.iter().zip(losses) {
         match loss {
-            Nothing => start(node).await,
+            Nothing | Loss::Accepted => start(node).await,
             Older => restore(node, snapshots.remove(0)).await,
             Database => wipe(node).await,
             Machine => replace_destroyed(plan, &arena, node),

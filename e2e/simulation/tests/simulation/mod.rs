@@ -20,6 +20,7 @@
 //! | `damaged_source`, `replaced`, `two_losses` | tests of a lost copy beside damage, a cut, or a second loss |
 //! | `many_copies` | tests of two lost disks at once among four or five copies |
 //! | `unrecognised_disks` | tests of older disks that serve while the node that knows better is cut off |
+//! | `horizons` | tests that old disks and hints bring no key back whose tombstone is gone |
 //! | `lost_answers` | tests that a write takes effect once although its owner's answer is lost |
 //! | `partial_cut` | tests of two owners that do not reach each other |
 //! | [`gossip`] | gossip alone, for a day or in large rings |
@@ -37,6 +38,7 @@ mod convergence;
 mod damaged_source;
 mod faults;
 mod gossip;
+mod horizons;
 mod hung_disk;
 mod losses;
 mod lost_answers;

@@ -19,7 +19,7 @@ pub(crate) const KEYS: usize = 100;
 /// Time that is ample for moves that nothing holds up.
 pub(crate) const AMPLE: Duration = Duration::from_secs(60);
 
-fn keys() -> impl Iterator<Item = (KeyspaceName, Key)> {
+pub(crate) fn keys() -> impl Iterator<Item = (KeyspaceName, Key)> {
     (0..KEYS).map(|number| {
         let key = Key::new(format!("key-{number}")).expect("a key");
         (KeyspaceName::new("data").expect("a name"), key)

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus_cluster::rebuild;
 use annulus_node::simulation::{Chance, SimNode, Snapshot, Way};
 use annulus_ring::Stage;
 use tokio::time::{sleep, timeout};
@@ -12,6 +13,7 @@ use crate::simulation::operator::Operators;
 use crate::simulation::plan::{Plan, no_hints};
 use crate::simulation::replaced::{AMPLE, KEYS, read_all, replace_destroyed, write_all};
 use crate::simulation::run::{arena, begin, in_simulation};
+use crate::simulation::workload::Arena;
 
 /// Time in which all nodes hear of a new run of another.
 pub(crate) const HEARD: Duration = Duration::from_secs(20);
@@ -26,6 +28,8 @@ pub(crate) enum Loss {
     Database,
     /// The node never comes back, and a spare node takes its place.
     Machine,
+    /// A person accepts the losses of all nodes.
+    Accepted,
 }
 
 pub(crate) fn plan() -> Plan {
@@ -64,6 +68,15 @@ pub(crate) async fn wipe(node: &Arc<SimNode>) {
     start(node).await;
 }
 
+/// Accepts the losses of all nodes that run, and returns them.
+pub(crate) async fn accept_all(arena: &Arena) -> Vec<rebuild::Loss> {
+    let mut accepted = Vec::new();
+    for node in arena.cluster.members().iter().filter(|it| it.is_up()) {
+        accepted.extend(node.accept_losses().await.expect("it has its placement"));
+    }
+    accepted
+}
+
 /// Writes all keys while the node `behind` is down. Then the first two nodes suffer the losses of each round. Returns
 /// for each round whether all keys can be read after it. Until then, none may be.
 async fn serves_after(plan: &Plan, behind: usize, rounds: &[[Loss; 2]]) -> Vec<bool> {
@@ -81,11 +94,15 @@ async fn serves_after(plan: &Plan, behind: usize, rounds: &[[Loss; 2]]) -> Vec<b
     let _operators = Operators::start(plan, &arena, 0);
     let mut serves = Vec::new();
     for losses in rounds {
-        nodes[..2].iter().for_each(|node| node.crash());
+        if losses.contains(&Loss::Accepted) {
+            assert!(!accept_all(&arena).await.is_empty());
+        } else {
+            nodes[..2].iter().for_each(|node| node.crash());
+        }
         for ((node, loss), snapshot) in nodes.iter().zip(losses).zip(&mut snapshots) {
             arena.invariants.restored(node.id());
             match loss {
-                Loss::Nothing => {}
+                Loss::Nothing | Loss::Accepted => {}
                 Loss::Older => restore(node, snapshot.take().expect("it is used once")).await,
                 Loss::Database => wipe(node).await,
                 Loss::Machine => replace_destroyed(plan, &arena, node),
@@ -123,6 +140,42 @@ fn other_losses_wait_until_people_give_both_disks_up() {
         let serves = in_simulation(&plan, serves_after(&plan, 0, &rounds));
         assert_eq!(serves, [false, true], "{rounds:?}");
     }
+}
+
+#[test]
+fn or_until_people_accept_them() {
+    use Loss::{Accepted, Database, Machine, Older};
+    for losses in [[Database, Database], [Database, Machine], [Older, Machine]] {
+        let (plan, rounds) = (plan(), [losses, [Accepted; 2]]);
+        let serves = in_simulation(&plan, serves_after(&plan, 0, &rounds));
+        assert_eq!(serves, [false, true], "{losses:?}");
+    }
+}
+
+#[test]
+fn the_successors_of_all_owners_refuse_the_keys_until_people_accept_their_loss() {
+    let plan = Plan {
+        spares: 3,
+        ..plan()
+    };
+    in_simulation(&plan, async {
+        let arena = arena(&plan);
+        begin(&plan, &arena).await;
+        sleep(HEARD).await;
+        let (owners, spares) = arena.cluster.nodes().split_at(3);
+        write_all(&owners[0]).await;
+        let operators = Operators::start(&plan, &arena, 0);
+        for node in owners {
+            node.crash();
+            arena.invariants.restored(node.id());
+            replace_destroyed(&plan, &arena, node);
+        }
+        operators.finish(&arena).await.expect("the moves end");
+        sleep(HEARD).await;
+        assert!(read_all(&spares[0]).await.is_empty());
+        accept_all(&arena).await;
+        assert_eq!(read_all(&spares[0]).await, [false; KEYS]);
+    });
 }
 
 #[test]

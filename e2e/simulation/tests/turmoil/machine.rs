@@ -9,6 +9,7 @@ use annulus_node::config::Config;
 use annulus_node::simulation::{
     Chance, SimClock, SimDisk, SimFile, Simulated, Timeline, Trace, UNSYNCED_KEYSPACE, id_of,
 };
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::turmoil::wire::Wires;
@@ -22,7 +23,7 @@ pub(crate) struct Machine {
     name: String,
     seed: u64,
     /// Further fields of the node's configuration, as YAML in one line.
-    settings: String,
+    settings: Mutex<String>,
     disk: SimDisk,
     placement: SimFile,
     clock: Arc<SimClock>,
@@ -46,7 +47,7 @@ impl Machine {
         Arc::new(Self {
             number,
             seed,
-            settings,
+            settings: Mutex::new(settings),
             disk,
             placement: SimFile::default(),
             clock: Arc::new(SimClock::new(timeline.clone())),
@@ -65,6 +66,18 @@ impl Machine {
 
     pub(crate) fn disk(&self) -> &SimDisk {
         &self.disk
+    }
+
+    /// Returns the files beside the database.
+    pub(crate) fn files(&self) -> &SimFile {
+        &self.placement
+    }
+
+    /// Replaces a part of the settings, from the next start on.
+    pub(crate) fn configure(&self, from: &str, to: &str) {
+        let mut settings = self.settings.lock();
+        assert!(settings.contains(from), "{settings}");
+        *settings = settings.replace(from, to);
     }
 
     pub(crate) fn clock(&self) -> &SimClock {
@@ -122,7 +135,8 @@ impl Machine {
              listen: {{grpc: '0.0.0.0:9600', http: '0.0.0.0:9601', peer: '0.0.0.0:9602', admin: '0.0.0.0:9603', \
              redis: '0.0.0.0:9604', redis_cluster: '0.0.0.0:9605'}}, \
              keyspaces: {{{UNSYNCED_KEYSPACE}: {{conflict: siblings, durability: async}}}}, {}}}",
-            self.name, self.settings
+            self.name,
+            self.settings.lock()
         );
         Config::parse(&text).expect("a valid configuration")
     }

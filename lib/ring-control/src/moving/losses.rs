@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use annulus_ring::{Move, Node, NodeId, PartitionId, Placement, partitions_below};
+use annulus_ring::{Move, Node, NodeId, Placement, partitions_below};
 use itertools::Itertools as _;
 use jiff::Timestamp;
 
@@ -52,8 +52,7 @@ impl Losses {
     /// Whether the member need not wait for another that is being replaced or getting another disk now.
     ///
     /// A member cannot wait for the one whose place it took, nor for a replacement that lacks nodes to end. Without
-    /// vnodes it waits for no replacement, which may in turn wait for it to join. Disks that are named as destroyed
-    /// do not wait once a partition has no others, because one of their replacements will never end.
+    /// vnodes it waits for no replacement, which may in turn wait for it to join.
     fn has_turn(
         &self,
         member: &Node,
@@ -65,10 +64,7 @@ impl Losses {
         let is_free = self.stranded.values().all(Option::is_some);
         let is_first = replaced.all(|it| it.addresses == member.addresses);
         let is_empty = !is_owner(member.id, ring);
-        let waits_in_vain = observed.destroyed.contains(&member.id)
-            && !destroyed_partitions(ring, observed).is_empty();
-        is_free
-            && (is_first || is_empty || waits_in_vain || self.lacks_nodes(ring, observed, desired))
+        is_free && (is_first || is_empty || self.lacks_nodes(ring, observed, desired))
     }
 
     /// Whether the replacements under way cannot end, because fewer nodes than copies can take what is planned for them.
@@ -89,18 +85,6 @@ impl Losses {
         };
         desired.nodes.keys().filter(takes).count() < usize::from(desired.replication_factor)
     }
-}
-
-/// Returns the partitions that have several owners, all of which a person has named as destroyed. None of them answers.
-pub(super) fn destroyed_partitions(ring: &Placement, observed: &Observed) -> BTreeSet<PartitionId> {
-    let is_destroyed = |member: &Node| {
-        observed.destroyed.contains(&member.id) && observed.report_of(member).is_none()
-    };
-    let has_no_copy = |partition: &PartitionId| {
-        let owners = ring.old_owners(*partition);
-        owners.len() > 1 && owners.iter().all(|owner| is_destroyed(ring.node(owner)))
-    };
-    ring.partitions().ids().filter(has_no_copy).collect()
 }
 
 /// Finds the lost members and decides what is done about each.

@@ -63,7 +63,7 @@ pub(super) struct Inner {
     pub(super) parts: NodeParts,
     pub(super) settings: AgreementSettings,
     /// The document and this node's vote, as they are on disk.
-    record: Mutex<Record>,
+    pub(super) record: Mutex<Record>,
     in_use: ArcSwapOption<Document>,
     changes: Semaphore,
     /// Locked by the change that is being carried out, since two at a time would only obstruct each other.
@@ -187,7 +187,10 @@ impl Agreement {
         let (mut heard, mut has_tried) = (BTreeSet::new(), false);
         loop {
             let placement = self.0.parts.placement.require()?;
-            let ring = Ring::of(&placement, self.0.settings.levels);
+            let ring = Ring {
+                shared: self.0.parts.site_notes.shared_and_filled(),
+                ..Ring::of(&placement, self.0.settings.levels)
+            };
             let base = self.document().ok_or_else(unknown)?;
             if tried.is_done(&base, change) {
                 return self.spread_to_most(&base, &ring.members, deadline).await;
@@ -411,30 +414,6 @@ impl Agreement {
             self.put_in_use(document);
         }
         Ok(answer)
-    }
-
-    /// Stores the document with the data that it describes, so that it outlasts the loss of its file.
-    async fn copy_to_database(&self, document: &Document) {
-        let copied = self.0.parts.replica.copy_keyspaces(document.text().into());
-        if let Err(error) = copied.await {
-            tracing::warn!(%error, "the database has no copy of the latest keyspaces");
-        }
-    }
-
-    /// Writes the document to the file and the database, if one of them has lacked it since the start.
-    pub(super) async fn mend_copies(&self) {
-        let (record, storage) = (self.0.record.lock().await, &self.0.settings.storage);
-        if storage.read().await.is_ok_and(|stored| stored != *record)
-            && let Err(error) = storage.write(&record).await
-        {
-            tracing::warn!(%error, "the keyspaces can't be written");
-        }
-        let copy = self.0.parts.replica.copy_of_keyspaces();
-        if let Some(document) = &record.document
-            && copy.is_none_or(|copy| copy != document.text())
-        {
-            self.copy_to_database(document).await;
-        }
     }
 
     fn put_in_use(&self, document: &Document) {

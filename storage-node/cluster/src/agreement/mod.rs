@@ -6,6 +6,8 @@
 //! | [`storage`] | stores the document and the vote on disk |
 //! | [`sealed`] | the authenticated messages between nodes |
 //! | [`driver`] | the document in use; carries out changes |
+//! | [`copies`] | keeps the document in its file and in the database |
+//! | [`histories`] | records which sites and backups a keyspace has keys of |
 //! | [`tried`] | whether a change was decided that other nodes may have completed (pure) |
 //! | [`upkeep`] | creates the first document, fetches newer ones, updates the voters, completes abandoned changes |
 //!
@@ -15,7 +17,9 @@
 //! Leaves to others: how a change modifies the document (`keyspace`). The protocol for people:
 //! `docs/design/ring.md`.
 
+mod copies;
 mod driver;
+mod histories;
 mod sealed;
 mod storage;
 mod tried;

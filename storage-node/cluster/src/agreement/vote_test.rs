@@ -75,6 +75,7 @@ impl World {
             staying: self.members.clone(),
             copies: 3,
             levels: Levels::QUORUM,
+            shared: BTreeSet::new(),
         };
         let wanted = base.after(&change, &ring).unwrap().unwrap();
         let ballot = Ballot {
@@ -174,6 +175,7 @@ fn a_vote_is_for_the_larger_ballot_and_tells_what_was_accepted() {
         staying: [node(1)].into(),
         copies: 1,
         levels: Levels::QUORUM,
+        shared: BTreeSet::new(),
     };
     let base = Document::first(ring.staying.clone(), []);
     let change = Change::Create {

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use annulus_causality::KeyState;
 use annulus_proto::model::{ErrorCode, RequestError};
-use annulus_replica::hash_tree::{Block, Leaf, LeafKeys, MOST_OF_PART, PartRange, Way};
+use annulus_replica::hash_tree::{Block, Leaf, LeafKeys, Leaves, MOST_OF_PART, PartRange, Way};
 use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::{KeyAddress, Merge, ReplicaError};
 use annulus_ring::{NodeId, PartitionId, Placement};
 use futures::stream::{self, StreamExt as _};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::exchange::{Exchange, KeyMove, Name, Outcome, Pair, RoundLimit, Step, way_of};
@@ -46,6 +47,17 @@ pub enum ComparisonError {
     Slow,
     #[error("the other owner's disk has no free space for values")]
     FullThere,
+}
+
+impl ComparisonError {
+    /// Returns whether the two states of a key are too large to be merged.
+    fn is_too_large(&self) -> bool {
+        match self {
+            Self::Here(error) => error.code() == ErrorCode::TooLarge,
+            Self::There(PeerFailure::Refused(error)) => error.code == ErrorCode::TooLarge,
+            _ => false,
+        }
+    }
 }
 
 /// Purpose of a comparison, which decides what is copied.
@@ -93,6 +105,8 @@ pub struct Comparison<'a, T> {
     /// Limits the rate of all messages.
     pub throttle: &'a T,
     pub metrics: &'a AntiEntropyMetrics,
+    /// Gathers the leaves that can't be made equal, which then count as equal; `None`: they stay differences.
+    pub left_out: Option<&'a Mutex<Leaves>>,
 }
 
 impl<T: Throttle> Comparison<'_, T> {
@@ -197,8 +211,24 @@ impl<T: Throttle> Comparison<'_, T> {
                 }
                 (*mine, *theirs) = parts.into_lists();
             }
+            self.leave_out_if_unfit(mine, theirs);
         }
         Ok(exchange.listed(self.wanted(mine), self.wanted(theirs)))
+    }
+
+    /// Empties the lists of a leaf that is left out, or has to be. A joining replica with damage of its own begins again.
+    fn leave_out_if_unfit(&self, mine: &mut LeafKeys, theirs: &mut LeafKeys) {
+        let Some(mut left_out) = self.left_out.map(Mutex::lock) else {
+            return;
+        };
+        if theirs.keys.is_none() || (mine.keys.is_none() && self.purpose == Purpose::Leave) {
+            left_out.insert(mine.leaf.number());
+        }
+        if left_out.contains(mine.leaf.number()) {
+            for side in [mine, theirs] {
+                (side.keys, side.is_crowded) = (Some(Vec::new()), false);
+            }
+        }
     }
 
     /// Lists what differs in a leaf with very many keys, such as the members of one set.
@@ -253,13 +283,11 @@ impl<T: Throttle> Comparison<'_, T> {
         let keyspace = self.parts.keyspaces.get(&each.keyspace)?;
         let address = KeyAddress::of(&self.placement, keyspace, each.key.clone())
             .with_member(each.member.clone());
-        let mut changed = false;
-        if each.way != Way::Push && self.purpose != Purpose::Leave {
-            changed |= self.pull(&address, each.is_absent, &full.here).await?;
-        }
-        if each.way != Way::Pull {
-            changed |= self.push(&address, each.is_absent, &full.there).await?;
-        }
+        let changed = self.copy(&address, each, full).await.inspect_err(|error| {
+            if let Some(left_out) = self.left_out.filter(|_| error.is_too_large()) {
+                left_out.lock().insert(address.leaf().number());
+            }
+        })?;
         let way = match each.way {
             Way::Pull => "pull",
             Way::Push => "push",
@@ -270,6 +298,23 @@ impl<T: Throttle> Comparison<'_, T> {
             self.metrics.needless.inc();
         }
         Ok(())
+    }
+
+    /// Copies a key's state in the directions that it needs. Returns whether that changed anything.
+    async fn copy(
+        &self,
+        address: &KeyAddress,
+        each: &KeyMove,
+        full: &Full,
+    ) -> Result<bool, ComparisonError> {
+        let mut changed = false;
+        if each.way != Way::Push && self.purpose != Purpose::Leave {
+            changed |= self.pull(address, each.is_absent, &full.here).await?;
+        }
+        if each.way != Way::Pull {
+            changed |= self.push(address, each.is_absent, &full.there).await?;
+        }
+        Ok(changed)
     }
 
     /// Merges the other owner's state of a key into this node's. Returns whether that changed anything.

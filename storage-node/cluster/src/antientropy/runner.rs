@@ -313,6 +313,7 @@ impl AntiEntropy {
             peers: &parts.peers,
             throttle: &self.0.pacer,
             metrics: &self.0.metrics,
+            left_out: None,
         };
         let limit = RoundLimit {
             leaves: settings.leaves_per_round,

@@ -43,12 +43,12 @@ impl Coordinator {
         request: &WriteRequest,
         id: RequestId,
     ) -> Result<Option<u64>, RoundError> {
-        let (keyspace, now) = (&request.keyspace, self.0.clock.now());
+        let keyspace = &request.keyspace;
         let address = KeyAddress::of(&placement, keyspace.clone(), request.key.clone());
         let owners = placement.readers(address.partition()).to_vec();
         let majority = owners.len() / 2 + 1;
         let writes = quorum_of("w", request.write, keyspace.write, &placement)?.count;
-        let half = now + request.deadline.saturating_duration_since(now) / 2;
+        let half = self.half_way_to(request.deadline);
         let asked = self.up(&placement, owners).into_iter();
         let asked = asked.map(|owner| self.first_try_at(&placement, owner, (&address, id), half));
         let mut replies: FuturesUnordered<_> = asked.collect();
@@ -74,6 +74,12 @@ impl Coordinator {
         }
         let what = "say whether they know the request";
         Err(too_few(what, unseen, needed, last.as_ref(), Outcome::Rejected).into())
+    }
+
+    /// Returns the deadline for asking about a first try, which leaves time for the write.
+    pub(super) fn half_way_to(&self, deadline: Instant) -> Instant {
+        let now = self.0.clock.now();
+        now + deadline.saturating_duration_since(now) / 2
     }
 
     async fn first_try_at(

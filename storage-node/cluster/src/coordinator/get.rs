@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_causality::{KeyState, VersionVector};
+use annulus_causality::{ConflictPolicy, KeyState, VersionVector};
 use annulus_proto::model::{ErrorCode, Outcome, RequestError};
 use annulus_replica::replica::KeyAddress;
 use annulus_replica::storage::key_encoding::Member;
@@ -109,7 +109,14 @@ impl Coordinator {
     /// Reads a key under one placement, and repairs the owners that turn out to be stale. Waits for the repair only
     /// if the answer depends on it.
     pub(super) async fn read_round(&self, read: &Read<'_>) -> Result<Option<KeyState>, RoundError> {
-        Ok(self.find_and_mend(read).await?.merged)
+        let mut found = self.find_and_mend(read).await?;
+        // A repaired owner may have withdrawn a first try that came late, which only it can tell.
+        let is_late = |state: &KeyState| state.unremembered().next().is_some();
+        let keeps_siblings = read.address.keyspace().conflict == ConflictPolicy::Siblings;
+        if keeps_siblings && !found.stale.is_empty() && found.merged.as_ref().is_some_and(is_late) {
+            found = Box::pin(self.find_and_mend(read)).await?;
+        }
+        Ok(found.merged)
     }
 
     /// Reads a key like [`Self::read_round`], and also tells which owners were stale before the repair.

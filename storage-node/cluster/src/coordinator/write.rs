@@ -64,7 +64,7 @@ impl Coordinator {
             return Box::pin(self.write_agreed(request)).await;
         }
         check_unconditional(keyspace, request.condition.as_ref())?;
-        // The first try is dated before anything is waited for: `tried_for` ends at the request's arrival.
+        // Before all other waits, because `tried_for` ends at the request's arrival.
         let first_tried_ms = self.first_tried_ms(&request).await?;
         let mut first_try = None;
         if let Some((id, since_ms)) = request.request_id.zip(first_tried_ms) {
@@ -174,8 +174,7 @@ impl Coordinator {
             is_retry: true,
             ..write.clone()
         };
-        let now = self.0.clock.now();
-        let half = now + deadline.saturating_duration_since(now) / 2;
+        let half = self.half_way_to(deadline);
         // The owner that was asked before may hang. In keyspaces whose reads ask all owners, the write would fail, too.
         let get = Get::new(&write.keyspace, &write.key, Some(Consistency::Quorum), half);
         let owners = usize::from(self.0.placement.require()?.replication_factor().get());

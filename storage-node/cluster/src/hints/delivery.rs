@@ -98,7 +98,7 @@ impl Replayer {
             *cursor = None;
             return Page::End;
         };
-        let mut fates = self.judge(&placement, &page);
+        let mut fates = self.judge(&page);
         let routes = routes(&placement, target, reach, &page, &fates);
         let mut unreached = false;
         for (receiver, places) in routes {
@@ -118,8 +118,8 @@ impl Replayer {
             }
         }
         for (stored, fate) in page.iter().zip(&mut fates) {
-            // A sloppy hint was promised to a client and is never dropped. It stays until somebody looks into it.
-            if stored.sloppy && matches!(fate, Fate::Dropped(_)) {
+            // A sloppy hint was promised to a client. Unless it is behind the horizon, it stays until somebody looks into it.
+            if stored.sloppy && matches!(fate, Fate::Dropped(why) if *why != DropReason::Expired) {
                 *fate = Fate::Retry;
             }
         }
@@ -132,8 +132,7 @@ impl Replayer {
     }
 
     /// Decides what needs no other node: drops hints that are damaged, expired, or of a deleted keyspace.
-    fn judge(&self, placement: &Placement, page: &[Stored]) -> Vec<Fate> {
-        let is_member = self.placement.own_index(placement).is_some();
+    fn judge(&self, page: &[Stored]) -> Vec<Fate> {
         let (parts, now_ms) = (&self.hints.0.parts, self.clock.wall_ms());
         let fate = |stored: &Stored| match &stored.content {
             Err(detail) => {
@@ -143,10 +142,6 @@ impl Replayer {
             // Its target would only confirm it, and may be away for long.
             Ok((key, _)) if parts.keyspaces.is_deleted(&key.keyspace) => Fate::Delivered,
             Ok((_, hint)) if !hint.sloppy && is_expired(hint.written, now_ms, parts.limits.ttl) => {
-                Fate::Dropped(DropReason::Expired)
-            }
-            // Tombstones have not waited for the hints of a node outside of the ring.
-            Ok((_, hint)) if !is_member && self.hints.may_be_forgotten(hint.written) => {
                 Fate::Dropped(DropReason::Expired)
             }
             Ok(_) => Fate::Stays,

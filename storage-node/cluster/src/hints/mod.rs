@@ -22,7 +22,7 @@
 //!
 //! Invariants:
 //! - an ordinary hint is optional: it may be dropped, and then its partition is marked as in need of repair at that
-//!   target; a sloppy one was counted for an acknowledgement, and is never dropped;
+//!   target; a sloppy one was counted for an acknowledgement, and is dropped only once a later tombstone was removed;
 //! - the receiver accepts no ordinary hint whose write is older than the time to live, by the write's own timestamp;
 //! - a delivery only merges states, under a deadline and the placement's epoch; it never creates versions;
 //! - a hint is removed once it is durable at its target, and only if it was not replaced since it was sent.

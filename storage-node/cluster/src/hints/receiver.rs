@@ -3,10 +3,12 @@
 //! The receiver judges the age of a write, by the write's own timestamp. The sender can't do that reliably, since it
 //! may itself have been down for days.
 //!
+//! A sloppy hint outlives the time to live, but not the horizon: its key may have been deleted, and the tombstone removed.
+//!
 //! The sender's word on the age counts only if it makes the write older. Keys that this node does not own are refused.
 //! In an `async` keyspace the answer does not wait for an fsync, as for any write there.
 
-use annulus_causality::{HlcStamp, KeyState};
+use annulus_causality::KeyState;
 use annulus_proto::model::KeyspaceName;
 use annulus_replica::mistake::{self, Mistake};
 use annulus_replica::replica::{KeyAddress, Merge, ReplicaError};
@@ -61,23 +63,6 @@ impl Hints {
         }
     }
 
-    /// Returns whether a write is so old that the tombstone of a later delete may be due for removal.
-    pub(super) fn may_be_forgotten(&self, written: HlcStamp) -> bool {
-        let rule = self.0.parts.replica.tombstone_rule();
-        let forgotten_after = rule.age.saturating_sub(rule.max_clock_skew);
-        is_expired(written, self.0.parts.clock.wall_ms(), forgotten_after)
-    }
-
-    /// Decides on an old sloppy hint of a keyspace that no longer allows those. Tombstones have not waited for it, so it
-    /// might bring a deleted value back. Unless this copy has the write already, its sender keeps it for people to see.
-    async fn judge_outdated(&self, address: &KeyAddress, state: &KeyState) -> HintReceipt {
-        match self.0.parts.replica.read(address).await {
-            Ok(Some(own)) if state.dominated_by(&own) => HintReceipt::Applied,
-            Ok(_) => HintReceipt::Refused,
-            Err(_) => HintReceipt::Failed,
-        }
-    }
-
     async fn take_one(
         &self,
         (placement, own): (&Placement, Option<NodeIndex>),
@@ -98,16 +83,20 @@ impl Hints {
         if expired && !delivered_hint.sloppy {
             return HintReceipt::Expired;
         }
-        let is_outdated =
-            delivered_hint.sloppy && !keyspace.allow_sloppy && self.may_be_forgotten(written);
         let address = KeyAddress::of(placement, keyspace, delivered_hint.key)
             .with_member(delivered_hint.member);
         // A replica that is being given up must not receive what may be the only copy of a write.
         if !own.is_some_and(|own| takes_writes(placement, address.partition(), own)) {
             return HintReceipt::NotOwner;
         }
-        if is_outdated {
-            return self.judge_outdated(&address, &state).await;
+        match parts
+            .replica
+            .horizon_ms(address.partition(), &address.keyspace().name)
+        {
+            _ if mistake::is_made(Mistake::HintBehindHorizon) => {}
+            Ok(horizon_ms) if written.ms() <= horizon_ms => return HintReceipt::Expired,
+            Err(_) if expired => return HintReceipt::Failed, // the vnode does not know its horizon yet
+            _ => {}
         }
         let merge = Merge {
             address,

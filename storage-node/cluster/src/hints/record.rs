@@ -28,7 +28,7 @@ const SLOPPY: u8 = 1;
 /// The state of one key, kept for one target node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hint {
-    /// Whether the hint was counted towards a write's quorum. Such a hint is never dropped.
+    /// Whether the hint was counted towards a write's quorum. Such a hint does not expire.
     pub sloppy: bool,
     /// Timestamp of the write that the hint is about; if there are several, that of the oldest.
     pub written: HlcStamp,

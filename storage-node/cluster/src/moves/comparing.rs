@@ -1,9 +1,13 @@
 //! Comparisons for a move: of a joining replica with its sources, and of a leaving one with those that stay.
+//!
+//! A leaf that can't be read, or has a key that is too large to merge, holds up no move. It is unproven in the replica that
+//! was to get it. A leaving replica skips it: since DUAL, each acknowledged write is on a quorum of the new owners.
 
 use std::collections::BTreeSet;
 
 use annulus_replica::mistake::{self, Mistake};
 use annulus_ring::{NodeId, Stage};
+use parking_lot::Mutex;
 
 use super::driver::{Inner, Job, Moves};
 use super::duty::Sources;
@@ -102,7 +106,8 @@ impl Moves {
     async fn compare_until(&self, job: &Job, node: NodeId, goal: &Goal) -> Result<(), Obstacle> {
         let Inner { parts, metrics, .. } = &*self.0;
         let (replica, partition) = (&parts.replica, job.mv.partition());
-        let vnode = replica.vnode(partition).map(|copy| copy.vnode_id);
+        let copy = replica.vnode(partition).ok_or(Obstacle::NoCopy)?;
+        let left_out = Mutex::default();
         let reach = self.found(job, |found| found.reaches.get(&node).copied());
         let mut reach = reach.unwrap_or_default();
         let comparison = Comparison {
@@ -114,6 +119,7 @@ impl Moves {
             peers: &parts.peers.in_session(job.mv.id),
             throttle: &self.0.pace.towards(goal.direction),
             metrics: &AntiEntropyMetrics::default(),
+            left_out: Some(&left_out),
         };
         let rounds = ROUNDS;
         let mut compared = Err(Obstacle::StillDiffers { node, rounds });
@@ -131,7 +137,13 @@ impl Moves {
             };
             break;
         }
-        if replica.vnode(partition).map(|copy| copy.vnode_id) == vnode {
+        if goal.purpose == Purpose::Join {
+            let unproven = left_out.lock().clone();
+            replica
+                .doubt_leaves(partition, copy.incarnation, unproven)
+                .await?;
+        }
+        if replica.vnode(partition).map(|copy| copy.vnode_id) == Some(copy.vnode_id) {
             self.found(job, |found| found.reaches.insert(node, reach));
         }
         compared

@@ -14,6 +14,7 @@
 //! for which one serving owner is enough.
 
 use annulus_proto::peer::v1::ScanStates;
+use annulus_replica::hash_tree::Leaves;
 use annulus_ring::{NodeId, PartitionId, Placement, Stage};
 use futures::future::join_all;
 
@@ -71,7 +72,8 @@ impl Moves {
             return Err(Obstacle::OnlyCopy);
         }
         let owners: Vec<NodeId> = placement.owner_ids(partition).collect();
-        let has_copy = |owner: &NodeId| self.has_copy(placement, partition, *owner);
+        let unproven = &replica.unproven_on_disk(partition);
+        let has_copy = |owner: &NodeId| self.has_copy(placement, (partition, unproven), *owner);
         let answers = join_all(owners.iter().map(has_copy)).await;
         let found = answers.into_iter().filter(|has_it| *has_it).count();
         // A replica that is to be created anew on this node is filled from the owners that are left, however few.
@@ -83,7 +85,13 @@ impl Moves {
         Ok(replica.erase(partition).await?)
     }
 
-    async fn has_copy(&self, placement: &Placement, partition: PartitionId, owner: NodeId) -> bool {
+    /// Returns whether an owner serves all leaves of a partition, but for those that are unproven here, too.
+    async fn has_copy(
+        &self,
+        placement: &Placement,
+        (partition, unproven): (PartitionId, &Leaves),
+        owner: NodeId,
+    ) -> bool {
         let Inner { parts, .. } = &*self.0;
         let who = ScanStates {
             partition: partition.0.into(),
@@ -94,8 +102,8 @@ impl Moves {
             .peers
             .to(owner, placement.epoch(), deadline)
             .states(who);
-        asked
-            .await
-            .is_ok_and(|page| page.serving && !page.began_empty)
+        asked.await.is_ok_and(|page| {
+            page.serving && !page.began_empty && page.unproven.is_subset(unproven)
+        })
     }
 }

@@ -44,9 +44,7 @@ impl Moves {
                     continue;
                 }
             }
-            if let Fetched::Part(why) | Fetched::Blocked(why) =
-                fetcher.fetch(*node, &mut rebuilding).await?
-            {
+            if let Fetched::Part(why) = fetcher.fetch(*node, &mut rebuilding).await? {
                 obstacle = Some(Obstacle::Source { node: *node, why });
             }
         }

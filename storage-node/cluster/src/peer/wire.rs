@@ -14,8 +14,8 @@ use annulus_proto::peer::v1::{
     self as pb, ClockEntry, DiskReply, KeyRef, PeerError, ScanHeads, ScanStatesReply, StoredState,
 };
 use annulus_replica::disk_meter::{DiskPace, DiskReport, micros};
-use annulus_replica::replica::FirstTry;
-use annulus_replica::replica::{self, HeadsWanted, KeyAddress, StatesPage};
+use annulus_replica::hash_tree::{decode_leaves, encode_leaves};
+use annulus_replica::replica::{self, FirstTry, HeadsWanted, KeyAddress, StatesPage};
 use annulus_replica::storage::key_encoding::Member;
 use annulus_ring::PartitionId;
 use bytes::Bytes;
@@ -164,7 +164,7 @@ pub fn states(page: StatesPage) -> ScanStatesReply {
         )),
         state: stored.state,
     });
-    let states: Vec<_> = states.collect();
+    let (states, horizons) = (states.collect::<Vec<_>>(), page.horizons.into_iter());
     ScanStatesReply {
         vnode: page.vnode.0,
         serving: page.serving,
@@ -174,6 +174,10 @@ pub fn states(page: StatesPage) -> ScanStatesReply {
         copy_bytes: page.copy_bytes,
         began_empty: page.began_empty,
         promised_below: page.promised_below,
+        unproven: encode_leaves(&page.unproven),
+        horizons: horizons
+            .map(|(keyspace, ms)| pb::Horizon { keyspace, ms })
+            .collect(),
     }
 }
 
@@ -190,6 +194,7 @@ pub(super) fn read_states(reply: ScanStatesReply) -> Result<StatesPage, FieldRef
             state: stored.state,
         })
     });
+    let (unproven, horizons) = (decode_leaves(&reply.unproven), reply.horizons.into_iter());
     Ok(StatesPage {
         vnode: VnodeId(reply.vnode),
         serving: reply.serving,
@@ -198,6 +203,8 @@ pub(super) fn read_states(reply: ScanStatesReply) -> Result<StatesPage, FieldRef
         copy_bytes: reply.copy_bytes,
         began_empty: reply.began_empty,
         promised_below: reply.promised_below,
+        unproven: unproven.map_err(|error| FieldRefused::invalid("unproven", error.to_string()))?,
+        horizons: horizons.map(|it| (it.keyspace, it.ms)).collect(),
     })
 }
 
@@ -301,6 +308,8 @@ mod tests {
             copy_bytes: 0,
             began_empty: true,
             promised_below: 9,
+            unproven: [3, 70_000].into(),
+            horizons: [("kv".to_owned(), 5)].into(),
         };
         assert_eq!(read_states(states(page.clone())), Ok(page.clone()));
         let mut changed = states(page.clone());

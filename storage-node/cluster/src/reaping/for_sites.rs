@@ -5,9 +5,10 @@
 //!
 //! Invariant: a tombstone is confirmed and removed by the same rules as for this site's own reaper.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_causality::VnodeId;
+use annulus_proto::model::KeyspaceName;
 use annulus_proto::site::v1::{
     ConfirmTombstonesRequest, ConfirmTombstonesResponse, Receipt, RemoveTombstonesRequest,
     RemoveTombstonesResponse, Tombstone, Vnode,
@@ -18,15 +19,17 @@ use annulus_ring::{NodeId, PartitionId, Placement, RingEpoch};
 use futures::future::join_all;
 use futures::stream::{self, StreamExt as _};
 
+use super::histories::{confirmation, not_recorded};
 use super::owners::Owners;
 use super::phases::{Confirmation, confirm};
 use super::reaper::Pace;
 use super::tally::{Blocked, Reason};
+use crate::agreement::Agreement;
 use crate::parts::NodeParts;
 use crate::peer::NamedTombstone;
 use crate::peer::reclaiming::read_digest;
 use crate::site_notes::{Group, Obstacle, same_group};
-use crate::sites::{read_record, write_verdict};
+use crate::sites::{SitesParts, read_record, write_verdict};
 
 /// Most partitions of one call whose owners are asked at the same time.
 const PARTITIONS_AT_ONCE: usize = 32;
@@ -45,14 +48,16 @@ struct Part {
 pub struct ForSites {
     own_name: String,
     parts: NodeParts,
+    agreement: Agreement,
     pace: Pace,
 }
 
 impl ForSites {
-    pub fn new(own_name: String, parts: NodeParts, pace: Pace) -> Self {
+    pub fn new(sites: &SitesParts, pace: Pace) -> Self {
         Self {
-            own_name,
-            parts,
+            own_name: sites.settings.name.clone(),
+            parts: sites.node.clone(),
+            agreement: sites.agreement.clone(),
             pace,
         }
     }
@@ -102,7 +107,24 @@ impl ForSites {
             Reason::Site(obstacle) => obstacle,
             _ => Obstacle::NotReady,
         })?;
+        let confirmed = parts
+            .iter()
+            .flat_map(|part| part.tombstones.iter().zip(&part.places));
+        let confirmed = confirmed.filter(|(_, place)| verdicts[**place].is_ok());
+        self.record(confirmed.map(|(named, _)| &named.keyspace).collect())
+            .await?;
         Ok((verdicts, receipt))
+    }
+
+    /// Records that this site has confirmed tombstones of these keyspaces.
+    async fn record(&self, names: BTreeSet<&KeyspaceName>) -> Result<(), Obstacle> {
+        let news = confirmation(self.parts.clock.wall_ms(), self.pace.interval);
+        let keyspaces = names
+            .into_iter()
+            .filter_map(|name| self.parts.keyspaces.get(name).ok());
+        let news = keyspaces.map(|it| (it, news.clone())).collect();
+        let recorded = self.agreement.extend_histories(news).await;
+        recorded.map_err(|error| not_recorded(&error))
     }
 
     /// Checks that the caller asks exactly the clusters that this site exchanges states with.
@@ -179,6 +201,16 @@ impl ForSites {
             let (Ok((keyspace, key)), Ok(digest)) = read else {
                 continue;
             };
+            // A site that is refused must not catch up with the horizon by confirming.
+            if self
+                .parts
+                .site_notes
+                .sites()
+                .iter()
+                .any(|it| it.refuses(&keyspace.name))
+            {
+                continue;
+            }
             let partition = KeyAddress::of(placement, keyspace.clone(), key.clone()).partition();
             let part = parts.entry(partition).or_insert_with(|| Part {
                 partition,

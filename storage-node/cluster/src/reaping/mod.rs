@@ -15,6 +15,7 @@
 //! | [`owners`] | one owner's part of a phase, on this node or another |
 //! | [`site_phases`] | what the answers of other sites permit, and when (pure) |
 //! | [`with_sites`], [`for_sites`] | the two phases at other sites: asking them; answering them |
+//! | [`histories`] | records which sites take part, so that the others are refused later |
 //! | [`metrics`] | metrics for monitoring |
 //!
 //! Invariants:
@@ -30,6 +31,7 @@
 mod candidate;
 mod emptied;
 mod for_sites;
+mod histories;
 mod metrics;
 mod owners;
 mod phases;

@@ -32,6 +32,7 @@ use super::turn;
 use super::unfinished::{Progress, Unfinished};
 use super::waiting::Waiting;
 use super::whole_passes::WholePasses;
+use crate::agreement::Agreement;
 use crate::coordinator::Coordinator;
 use crate::overload::{BackgroundClass, RateLimiter, ScanRate};
 use crate::parts::NodeParts;
@@ -96,6 +97,8 @@ pub struct Reaper {
     status: ReapingStatus,
     metrics: ReapingMetrics,
     pub(super) sites: OtherSites,
+    /// Where the histories of keyspaces are recorded; `None`: the keyspaces never change.
+    pub(super) agreement: Option<Agreement>,
     rounds: Waiting,
     /// Number of vnodes that each pass leaves to its end, modulo their count.
     rotation: usize,
@@ -175,6 +178,7 @@ impl Reaper {
         let now = parts.clock.now();
         Self {
             sites: OtherSites::default(),
+            agreement: None,
             rounds: Waiting::default(),
             rotation: 0,
             unfinished: Unfinished::default(),
@@ -198,8 +202,12 @@ impl Reaper {
 
     /// Gives the reaper its connections to other sites. Without them, it keeps the tombstones of shared keyspaces.
     #[must_use]
-    pub fn beside(self, sites: OtherSites) -> Self {
-        Self { sites, ..self }
+    pub fn beside(self, sites: OtherSites, agreement: Option<Agreement>) -> Self {
+        Self {
+            sites,
+            agreement,
+            ..self
+        }
     }
 
     /// Makes passes begin at a random vnode. If a node restarts more often than a pass ends, each still gets its turn.
@@ -445,7 +453,7 @@ impl Reaper {
         overload.pause(BackgroundClass::Scrub, owed).await;
     }
 
-    fn is_shared(&self, keyspace: &Keyspace) -> bool {
+    pub(super) fn is_shared(&self, keyspace: &Keyspace) -> bool {
         self.parts.site_notes.ships(keyspace) && !mistake::is_made(Mistake::ReapWithoutSites)
     }
 

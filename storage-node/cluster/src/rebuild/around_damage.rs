@@ -1,108 +1,118 @@
-//! Reads past the records that a source can't read, where its hash tree shows that this node has them already.
+//! Reads past the records that a source can't read.
 //!
 //! Damage often shows only when a copy is read in full, because another one was lost. The tree is stored apart from the
 //! records. If a leaf has the same sum on both nodes, a third owner has given this node the very states that the source
-//! holds there. Any other leaf has to be read: the source may be the last owner of an acknowledged write.
+//! holds there. Any other leaf that can't be read is unproven: the source may be the last owner of an acknowledged write.
 
+use annulus_proto::model::ErrorCode;
 use annulus_proto::peer::v1::ScanStates;
-use annulus_replica::hash_tree::{Block, Child, Leaf};
-use annulus_replica::replica::{Rebuilding, ReplicaError, StatesPage};
+use annulus_replica::hash_tree::{Block, Child, Leaf, Leaves, leaves_from};
+use annulus_replica::replica::{Horizons, StatesPage};
 use annulus_ring::NodeId;
 use bytes::Bytes;
 
 use super::CopyFetcher;
 use super::fetch::PAGE_TIMEOUT;
 use crate::overload::Throttle;
+use crate::peer::PeerFailure;
 
 /// Factor by which a page that reaches into damage is made smaller.
 const SMALLER_BY: u64 = 32;
 
-/// What takes the place of a page that a source has refused because of damage.
-pub(super) enum Detour {
-    /// A page that ends before the damage; or one without states, which skips what is equal.
-    Page(StatesPage),
-    /// Nothing: the next record can't be read, and its leaf differs.
-    Blocked,
-}
-
-/// The rest of a source's data, compared with this node's.
-enum Rest {
-    Same,
-    /// The first leaf that differs begins at this place of the stored keys.
-    DiffersFrom(Bytes),
+/// A leaf in which a source differs from this node.
+pub(super) struct Difference {
+    pub(super) leaf: Leaf,
+    /// Number of records that the source has there, beyond the number that this node has.
+    pub(super) more_records: u32,
 }
 
 impl<T: Throttle> CopyFetcher<'_, T> {
-    /// Looks for a way past a page that the source has refused. `None`: damage was not the reason, or a request failed.
-    pub(super) async fn detour(&self, from: NodeId, mut refused: ScanStates) -> Option<Detour> {
+    /// Returns what takes the place of a page that the source has refused: a page that ends before the damage, or one
+    /// without states that skips what is equal or unproven. `None`: damage was not the reason, or a request failed.
+    pub(super) async fn detour(&self, from: NodeId, refused: ScanStates) -> Option<StatesPage> {
         // Of the vnodes that say that they don't serve, only those that have met damage show their tree.
-        let source = self.ask_about(from).await.ok().filter(|it| !it.serving)?;
-        let last = match self.compare_rest(from, &refused.after).await? {
-            Rest::Same => None,
-            Rest::DiffersFrom(start) if start > refused.after => Some(start),
-            Rest::DiffersFrom(_) => {
-                while refused.limit_bytes > 1 {
-                    refused.limit_bytes = refused.limit_bytes.div_ceil(SMALLER_BY);
-                    if let Ok(page) = self.ask(from, refused.clone()).await {
-                        return Some(Detour::Page(page));
-                    }
+        let mut source = self.ask_about(from).await.ok().filter(|it| !it.serving)?;
+        let here = Leaf::of_stored_key(self.copy.placement.partitions(), &refused.after);
+        let rest = leaves_from(here.map_or(0, Leaf::number));
+        let last = match self.differences(from, &rest, 1).await?.pop() {
+            None => None,
+            Some(next) if self.start_of(next.leaf) > refused.after => {
+                Some(self.start_of(next.leaf))
+            }
+            Some(Difference { leaf, .. }) => {
+                if let Some(page) = self.before_damage(from, refused).await.ok()? {
+                    return Some(page);
                 }
-                return Some(Detour::Blocked);
+                source.unproven.insert(leaf.number());
+                Leaf::new(leaf.number() + 1).map(|next| self.start_of(next))
             }
         };
         let is_same_vnode = self.ask_about(from).await.ok()?.vnode == source.vnode;
-        is_same_vnode.then_some(Detour::Page(StatesPage {
+        is_same_vnode.then_some(StatesPage {
             serving: true,
             last,
+            // The page does not show that the source lacks the keys that it skips.
+            horizons: Horizons::new(),
             ..source
-        }))
+        })
     }
 
-    /// Reads the place where a source is blocked once more from those that were read to their end. Hints may have brought
-    /// them the missing states since.
-    pub(super) async fn read_others_again(
+    /// Requests ever smaller pages, until one ends before the damage; `None`: the very next record can't be read.
+    pub(super) async fn before_damage(
         &self,
-        rebuilding: &Rebuilding,
-        mut place: ScanStates,
-    ) -> Result<(), ReplicaError> {
-        place.limit_bytes = self.page_bytes.div_ceil(SMALLER_BY);
-        for other in rebuilding.sources.keys() {
-            if rebuilding.is_proven(*other)
-                && let Ok(page) = self.ask(*other, place.clone()).await
-                && page.serving
-            {
-                self.merge_page(&page).await?;
-                self.throttle.spend(page.bytes()).await;
+        from: NodeId,
+        mut question: ScanStates,
+    ) -> Result<Option<StatesPage>, PeerFailure> {
+        loop {
+            question.limit_bytes = question.limit_bytes.div_ceil(SMALLER_BY);
+            match self.ask(from, question.clone()).await {
+                Err(failure) if may_be_damage(&failure) && question.limit_bytes > 1 => {}
+                Err(failure) if may_be_damage(&failure) => return Ok(None),
+                answer => return answer.map(Some),
             }
         }
-        Ok(())
     }
 
-    /// Compares the leaves that may hold keys after this one, in their order. `None`: a tree can't be read.
-    async fn compare_rest(&self, from: NodeId, after: &[u8]) -> Option<Rest> {
-        let (peers, replica, placement) = (self.peers, &self.parts.replica, &self.copy.placement);
-        let (partition, epoch) = (self.copy.partition, placement.epoch());
-        let range = |leaf: Leaf| leaf.range(placement.partitions(), partition);
-        let is_ahead = |child: &Child| {
-            range(child.last_leaf())
-                .end
-                .is_none_or(|end| after < &end[..])
-        };
-        let mut differing = vec![Child::Block(Block::ROOT)];
-        while let Some(child) = differing.pop() {
-            let block = match child {
-                Child::Leaf(leaf) => return Some(Rest::DiffersFrom(range(leaf).start.into())),
-                Child::Block(block) => block,
-            };
-            let (blocks, deadline) = ([block], self.parts.clock.now() + PAGE_TIMEOUT);
-            let source = peers.to(from, epoch, deadline);
-            let theirs = source.tree_blocks(partition, &blocks, None);
-            let theirs = theirs.await.ok()?.answer?.pop()?;
-            let own = replica.tree_block_so_far(partition, block).await.ok()?;
-            let children = own.differing(&theirs).map(|slot| block.child(slot));
-            let children: Vec<_> = children.filter(is_ahead).collect();
-            differing.extend(children.into_iter().rev());
-        }
-        Some(Rest::Same)
+    /// Returns the place in the stored keys just before the records of a leaf.
+    pub(super) fn start_of(&self, leaf: Leaf) -> Bytes {
+        let range = leaf.range(self.copy.placement.partitions(), self.copy.partition);
+        range.start.into()
     }
+
+    /// Returns the first of these leaves in which the trees differ, `most` at most. `None`: a tree can't be read.
+    pub(super) async fn differences(
+        &self,
+        from: NodeId,
+        within: &Leaves,
+        most: usize,
+    ) -> Option<Vec<Difference>> {
+        let (partition, epoch) = (self.copy.partition, self.copy.placement.epoch());
+        let (mut blocks, mut found) = (vec![Block::ROOT], Vec::new());
+        while found.len() < most
+            && let Some(block) = blocks.pop()
+        {
+            let (asked, deadline) = ([block], self.parts.clock.now() + PAGE_TIMEOUT);
+            let source = self.peers.to(from, epoch, deadline);
+            let theirs = source.tree_blocks(partition, &asked, None).await.ok()?;
+            let theirs = theirs.answer?.pop()?;
+            let own = self.parts.replica.tree_block_so_far(partition, block);
+            let (own, mut below) = (own.await.ok()?, Vec::new());
+            for slot in own.differing(&theirs) {
+                let more_records = theirs.at(slot).keys.saturating_sub(own.at(slot).keys);
+                match block.child(slot) {
+                    child if within.range_cardinality(child.leaves()) == 0 => {}
+                    Child::Block(child) => below.push(child),
+                    Child::Leaf(leaf) => found.push(Difference { leaf, more_records }),
+                }
+            }
+            blocks.extend(below.into_iter().rev());
+        }
+        found.truncate(most);
+        Some(found)
+    }
+}
+
+/// Returns whether a source's damage may be the reason for a failed request.
+pub(super) fn may_be_damage(failure: &PeerFailure) -> bool {
+    matches!(failure, PeerFailure::Refused(error) if error.code == ErrorCode::Unavailable)
 }

@@ -5,16 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_proto::model::ErrorCode;
+use annulus_replica::hash_tree::leaves_from;
 use annulus_replica::metrics::gauged;
-use annulus_replica::replica::{
-    Origin, Rebuilding, ReplicaError, StatesPage, UnsoundVnode, owners_needed,
-};
-use annulus_ring::{NodeId, PartitionId, Placement, Stage};
+use annulus_replica::replica::{Origin, Rebuilding, ReplicaError, UnsoundVnode};
+use annulus_ring::{PartitionId, Placement};
 use tokio::time::{Instant, sleep};
 
-use super::{CopyFetcher, CopyId, Fetched, RebuildMetrics, RebuildOptions};
-use crate::overload::{BackgroundClass, Pacer};
-use crate::parts::NodeParts;
+use super::job::{Job, Repairs};
+use super::{CopyId, Fetched};
 use crate::peer::PeerFailure;
 
 /// Most vnodes of a lost disk that are without their data at a time. The others serve their undamaged data meanwhile.
@@ -27,12 +25,12 @@ const PATIENCE: u32 = 30;
 type Times = BTreeMap<(PartitionId, u64), Instant>;
 
 /// Rebuilds this node's vnodes.
-#[derive(Debug)]
+#[derive(Debug, derive_more::Deref)]
 pub struct Rebuilder {
-    parts: NodeParts,
-    options: RebuildOptions,
-    metrics: RebuildMetrics,
-    pace: Pacer,
+    #[deref]
+    repairs: Repairs,
+    /// For each vnode with unproven leaves, when the other owners are asked for them again.
+    proves_at: Times,
     /// For each vnode that lacks data which it has lost, when this run first noticed the loss.
     lost_at: Times,
     /// For each older vnode that has read all others, since when it waits for them to answer together.
@@ -46,29 +44,17 @@ pub struct Rebuilder {
     distrusts_disk: bool,
 }
 
-/// A vnode that is being rebuilt, under one placement.
-struct Job {
-    copy: CopyId,
-    /// The partition's other owners.
-    others: Vec<NodeId>,
-    /// Another node that is no owner any more, but has yet to hand over what only it has.
-    leaver: Option<NodeId>,
-}
-
 impl Rebuilder {
     /// Creates a rebuilder.
-    pub fn new(parts: &NodeParts, options: RebuildOptions, metrics: RebuildMetrics) -> Self {
-        let rate = options.bytes_per_second;
+    pub fn new(repairs: Repairs) -> Self {
         Self {
-            pace: parts.pacer(BackgroundClass::Stream, rate, Duration::ZERO),
+            repairs,
+            proves_at: BTreeMap::new(),
             lost_at: BTreeMap::new(),
             waits_since: BTreeMap::new(),
             given_up: BTreeSet::new(),
             held_up: BTreeMap::new(),
             distrusts_disk: false,
-            parts: parts.clone(),
-            options,
-            metrics,
         }
     }
 
@@ -103,8 +89,13 @@ impl Rebuilder {
         // A vnode that leaves this node and comes back counts its incarnations anew, and must not find the old times.
         let incarnations = unsound.iter().map(|it| (it.partition, it.incarnation));
         let incarnations: BTreeSet<_> = incarnations.collect();
-        self.lost_at.retain(|it, _| incarnations.contains(it));
-        self.waits_since.retain(|it, _| incarnations.contains(it));
+        for times in [
+            &mut self.lost_at,
+            &mut self.waits_since,
+            &mut self.proves_at,
+        ] {
+            times.retain(|it, _| incarnations.contains(it));
+        }
         let mut left = false;
         for vnode in unsound {
             left |= !self.mend(&placement, vnode).await;
@@ -130,8 +121,8 @@ impl Rebuilder {
         let met_damage =
             |vnode: &&UnsoundVnode| vnode.is_damaged || self.given_up.contains(&vnode.partition);
         let is_held_elsewhere = |vnode: &&UnsoundVnode| {
-            let others = self.job(placement, vnode).map_or(0, |job| job.others.len());
-            others >= owners_needed(others)
+            let job = self.job(placement, vnode);
+            job.is_some_and(|job| job.others.len() >= job.needed)
         };
         let damaged = unsound.iter().filter(met_damage).filter(is_held_elsewhere);
         let damaged = damaged.count();
@@ -155,7 +146,7 @@ impl Rebuilder {
         let mended = match vnode.rebuilding {
             // This also applies while the vnode is being filled, since what it has copied so far is damaged too.
             _ if vnode.is_damaged => self.give_up(&job).await,
-            None => Ok(true),
+            None => self.prove_when_due(&job).await,
             Some(rebuilding) if rebuilding.origin == Origin::Older => {
                 self.renew(&job, rebuilding).await
             }
@@ -181,36 +172,27 @@ impl Rebuilder {
         }
     }
 
-    /// Returns the job of rebuilding a vnode; `None`: it is not for this node to do. Owners rebuild their replicas, and
-    /// so does a node that is leaving the partition, until the others have everything that it had.
-    fn job(&self, placement: &Arc<Placement>, vnode: &UnsoundVnode) -> Option<Job> {
-        let own = self.parts.placement.own_index(placement)?;
-        let owners = placement.owners(vnode.partition);
-        let mv = placement.move_of(vnode.partition);
-        let leaves = mv.is_some_and(|mv| mv.remove == Some(own));
-        if !leaves && !owners.contains(&own) {
-            return None;
+    /// Asks the other owners for a vnode's unproven leaves, unless that was just done. Returns whether none is left.
+    async fn prove_when_due(&mut self, job: &Job) -> Result<bool, ReplicaError> {
+        let (copy, now) = (&job.copy, self.parts.clock.now());
+        let vnode = (copy.partition, copy.incarnation);
+        let due = self.proves_at.get(&vnode).copied();
+        if due.is_some_and(|due| now < due) {
+            return Ok(false);
         }
-        let others = owners.iter().filter(|owner| **owner != own);
-        let hands_over = mv
-            .filter(|mv| !leaves && !mv.lost && matches!(mv.stage, Stage::ReadNew | Stage::Commit));
-        Some(Job {
-            leaver: hands_over
-                .and_then(|mv| mv.remove)
-                .map(|it| placement.node(it).id),
-            copy: CopyId {
-                placement: placement.clone(),
-                partition: vnode.partition,
-                incarnation: vnode.incarnation,
-            },
-            others: others.map(|owner| placement.node(*owner).id).collect(),
-        })
+        let is_whole = self.prove(job).await?;
+        if !is_whole && due.is_none() {
+            tracing::warn!(partition = %copy.partition, "vnode refuses keys that too few other owners can give it; if that lasts, run `annulus accept-loss`");
+        }
+        // Each attempt reads the damage again, which its node logs.
+        let next = self.parts.clock.now() + self.options.longest_request;
+        self.proves_at.insert(vnode, next);
+        Ok(is_whole)
     }
 
     /// Makes a damaged vnode give up its data, if enough other owners serve theirs. A later attempt fills it again.
     async fn give_up(&mut self, job: &Job) -> Result<bool, ReplicaError> {
-        let needed = owners_needed(job.others.len());
-        if job.others.len() < needed {
+        if job.others.len() < job.needed {
             return Ok(true); // there is nobody to take the data from: all but the damaged keys stays
         }
         let has_room = self.parts.replica.has_room_for_background();
@@ -219,14 +201,14 @@ impl Rebuilder {
             return Ok(false); // it could not be filled now, and most of it is good
         }
         let replica = &self.parts.replica;
-        if serving(&self.ask_others(job).await) < needed {
+        if !self.others_are_whole(job).await {
             return Ok(false);
         }
         let partition = job.copy.partition;
         replica.set_suspended(partition, true);
         // The other owners are asked again: one that tries the same at this moment has stopped serving, or sees that
         // this one has.
-        if serving(&self.ask_others(job).await) < needed {
+        if !self.others_are_whole(job).await {
             replica.set_suspended(partition, false);
             return Ok(false);
         }
@@ -242,12 +224,11 @@ impl Rebuilder {
 
     /// Handles a vnode whose data is older than it once was. If enough other owners serve, it gives up its data, so
     /// that values whose tombstones were removed since can't come back. Otherwise all replicas together are the best
-    /// that there is, and it is filled from the others.
+    /// that there is, and it is filled from the others, by the rules of [`super::horizon`].
     ///
     /// If its disk had nothing of the partition, and no other owner has anything either, it goes on as a new one: it
     /// begins empty, so that the earlier owners keep their copies.
     async fn renew(&mut self, job: &Job, rebuilding: Rebuilding) -> Result<bool, ReplicaError> {
-        let needed = owners_needed(job.others.len());
         let others = self.ask_others(job).await;
         if rebuilding.is_blank && others.iter().all(|other| other.began_empty) {
             if self.is_quiet(job, rebuilding.origin) && others.len() == job.others.len() {
@@ -259,7 +240,7 @@ impl Rebuilder {
         }
         // This vnode does not serve, so if two are outdated, neither relies on the other. Nor is there a reason to wait
         // for room on the disk: giving up the data makes room, and nobody misses it meanwhile.
-        if serving(&others) >= needed {
+        if job.is_covered_by(&others) {
             let (partition, incarnation) = (job.copy.partition, job.copy.incarnation);
             let given_up = self.parts.replica.give_up(partition, incarnation).await;
             return given_up.map(|()| false);
@@ -270,28 +251,19 @@ impl Rebuilder {
         Ok(false)
     }
 
-    /// Returns what the other owners say about their vnodes, without those that refuse or are silent.
-    async fn ask_others(&self, job: &Job) -> Vec<StatesPage> {
-        let (fetcher, mut answers) = (self.fetcher(job), Vec::new());
-        for other in &job.others {
-            answers.extend(fetcher.ask_about(*other).await);
-        }
-        answers
-    }
-
     /// Returns whether enough other owners served while they were read, and don't deny it now. One that was only away
     /// for a moment is no reason to keep old data.
     async fn others_suffice(&self, job: &Job, rebuilding: &Rebuilding) -> bool {
         let (fetcher, mut sound) = (self.fetcher(job), 0);
         for other in job.others.iter().filter(|it| rebuilding.is_proven(**it)) {
             sound += usize::from(match fetcher.ask_about(*other).await {
-                Ok(who) => who.serving,
+                Ok(who) => who.is_whole(),
                 // An owner that has lost its data since needs this vnode to serve.
                 Err(PeerFailure::Refused(error)) => error.code != ErrorCode::Unavailable,
                 Err(_) => true,
             });
         }
-        sound >= owners_needed(job.others.len())
+        sound >= job.needed
     }
 
     /// Returns whether an older vnode still waits for a silent owner. An attempt may take longer than all its patience,
@@ -300,9 +272,9 @@ impl Rebuilder {
         let (copy, now) = (&job.copy, self.parts.clock.now());
         let since = first_seen(&mut self.waits_since, copy, now);
         let is_patient = now < since + self.options.longest_request * PATIENCE
-            || serving(&self.ask_others(job).await) >= owners_needed(job.others.len());
+            || self.others_are_whole(job).await;
         if !is_patient {
-            tracing::warn!(partition = %copy.partition, "another owner stays away: the older replica serves, perhaps with deleted keys");
+            tracing::warn!(partition = %copy.partition, "another owner stays away: the older replica serves with what it has read");
         }
         is_patient
     }
@@ -316,35 +288,24 @@ impl Rebuilder {
         now >= first_seen(&mut self.lost_at, &job.copy, now) + self.options.longest_request
     }
 
-    fn fetcher<'a>(&'a self, job: &'a Job) -> CopyFetcher<'a, Pacer> {
-        CopyFetcher {
-            parts: &self.parts,
-            copy: &job.copy,
-            peers: &self.parts.peers,
-            throttle: &self.pace,
-            page_bytes: self.options.page_bytes,
-            counters: (&self.metrics.keys, &self.metrics.bytes),
-        }
-    }
-
     async fn fill(&mut self, job: &Job, mut rebuilding: Rebuilding) -> Result<bool, ReplicaError> {
-        let (fetcher, copy) = (self.fetcher(job), &job.copy);
-        let (partition, mut blocked) = (copy.partition, None);
-        let has_read_any = job.others.iter().any(|it| rebuilding.is_read(*it));
+        let (repairs, copy) = (self.repairs.clone(), &job.copy);
+        let (fetcher, replica, partition) =
+            (repairs.fetcher(job), &repairs.parts.replica, copy.partition);
         for other in &job.others {
-            match fetcher.fetch(*other, &mut rebuilding).await? {
-                Fetched::All => {}
-                Fetched::Part(why) => {
-                    tracing::debug!(%partition, %other, why, "not all was taken");
-                }
-                Fetched::Blocked(detail) => {
-                    blocked = Some(ReplicaError::NotTaken { partition, detail });
-                }
+            if let Fetched::Part(why) = fetcher.fetch(*other, &mut rebuilding).await? {
+                tracing::debug!(%partition, %other, why, "not all was taken");
             }
         }
-        if !rebuilding.is_complete(&job.others) {
-            // In the first attempt, the damaged source may just have come before the sound one.
-            return blocked.filter(|_| has_read_any).map_or(Ok(false), Err);
+        if !rebuilding.is_complete(&job.others, job.needed) {
+            if !rebuilding.lacks_its_stream() {
+                return Ok(false);
+            }
+            // Its move had no source, because all owners are destroyed. The moves that replace the others need this one.
+            let all = leaves_from(0);
+            replica
+                .doubt_leaves(partition, copy.incarnation, all)
+                .await?;
         }
         let is_older = rebuilding.origin == Origin::Older;
         if is_older
@@ -356,12 +317,14 @@ impl Rebuilder {
         if is_older && self.others_suffice(job, &rebuilding).await && self.is_patient(job).await {
             return Ok(false); // `renew` gives up the old data once they answer together
         }
-        let replica = &self.parts.replica;
-        replica.serve(copy.partition, copy.incarnation).await?;
-        self.given_up.remove(&copy.partition);
+        let is_whole = self.prove(job).await?;
+        replica.serve(partition, copy.incarnation).await?;
+        self.given_up.remove(&partition);
         self.metrics.made_whole.inc();
-        self.metrics.unsound.dec(); // the next count is at the end of the pass, which may be hours away
-        Ok(true)
+        if is_whole {
+            self.metrics.unsound.dec(); // the next count is at the end of the pass, which may be hours away
+        }
+        Ok(is_whole)
     }
 
     /// Returns the pause before the next attempt: a random time between 0.5 and 1.5 times the configured one.
@@ -370,10 +333,6 @@ impl Rebuilder {
         let share = u32::try_from(self.parts.randomness.u64() % 1000).expect("below 1000");
         retry / 2 + retry * share / 1000
     }
-}
-
-fn serving(owners: &[StatesPage]) -> usize {
-    owners.iter().filter(|owner| owner.serving).count()
 }
 
 /// Returns when this incarnation of a vnode was first entered into `times`, which may be now.

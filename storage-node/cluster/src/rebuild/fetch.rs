@@ -1,11 +1,12 @@
 //! Copies another node's states of a partition into this node's replica, page by page.
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_causality::KeyState;
-use annulus_proto::model::ErrorCode;
 use annulus_proto::peer::v1::ScanStates;
+use annulus_replica::hash_tree::Leaves;
 use annulus_replica::keyspace::{Durability, Keyspace};
 use annulus_replica::replica::{
     KeyAddress, Merge, Origin, Page, Rebuilding, ReplicaError, StatesPage, StoredState,
@@ -17,7 +18,7 @@ use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use prometheus_client::metrics::counter::Counter;
 
 use super::CopyId;
-use super::around_damage::Detour;
+use super::around_damage::may_be_damage;
 use crate::membership::wire;
 use crate::overload::Throttle;
 use crate::parts::NodeParts;
@@ -47,12 +48,10 @@ pub struct CopyFetcher<'a, T> {
 /// How far a copy from one node came. Its progress is kept, and the next attempt continues from there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fetched {
-    /// Everything was copied.
+    /// Everything was copied, or is noted as unproven.
     All,
     /// The copy was interrupted, for this reason.
     Part(String),
-    /// Damage in the source stops the copy, for this reason. A person may have to act.
-    Blocked(String),
 }
 
 impl<T: Throttle> CopyFetcher<'_, T> {
@@ -85,12 +84,14 @@ impl<T: Throttle> CopyFetcher<'_, T> {
                 Some(answer) => answer,
                 None => page_after(after.clone()).await,
             };
-            let page = self.page_of(from, question(after), answer, rebuilding);
-            let mut page = match page.await? {
+            let mut page = match self.page_of(from, question(after.clone()), answer).await {
                 Ok(page) => page,
-                Err(end) => return Ok(end),
+                Err(failure) => return Ok(Fetched::Part(failure.to_string())),
             };
-            if !rebuilding.accepts(page.serving) {
+            if rebuilding.accepts(page.serving) {
+                self.apply_horizons((from, after), &mut page, rebuilding)
+                    .await?;
+            } else {
                 page.states.clear();
             }
             // The merge, the rate limit and the next request run concurrently. One after the other, both nodes would be
@@ -124,29 +125,19 @@ impl<T: Throttle> CopyFetcher<'_, T> {
         Ok(Fetched::All)
     }
 
-    /// Returns the page in a node's answer, or else the one that leads around its damage. The inner error ends the copy.
+    /// Returns the page in a node's answer, or else the one that leads around its damage.
     async fn page_of(
         &self,
         from: NodeId,
         question: ScanStates,
         answer: Result<StatesPage, PeerFailure>,
-        rebuilding: &Rebuilding,
-    ) -> Result<Result<StatesPage, Fetched>, ReplicaError> {
-        if matches!(&answer, Err(PeerFailure::Refused(error)) if error.code == ErrorCode::Unavailable)
-        {
-            match self.detour(from, question.clone()).await {
-                Some(Detour::Page(page)) => return Ok(Ok(page)),
-                Some(Detour::Blocked) => {
-                    self.read_others_again(rebuilding, question).await?;
-                    let why = format!(
-                        "node {from} has damaged records, and no other owner has given the same ones"
-                    );
-                    return Ok(Err(Fetched::Blocked(why)));
-                }
-                None => {}
+    ) -> Result<StatesPage, PeerFailure> {
+        match answer {
+            Err(failure) if may_be_damage(&failure) => {
+                self.detour(from, question).await.ok_or(failure)
             }
+            answer => answer,
         }
-        Ok(answer.map_err(|failure| Fetched::Part(failure.to_string())))
     }
 
     /// Requests only what a node says about its vnode, without states.
@@ -165,12 +156,14 @@ impl<T: Throttle> CopyFetcher<'_, T> {
         self.peers.to(from, epoch, deadline).states(question).await
     }
 
-    /// Merges a page's states. When this succeeds, all of them are in the log. They are on disk once the copy's progress
+    /// Merges a page's states, and notes the leaves that it does not prove. The states are on disk once the copy's progress
     /// is recorded, which has to come before anything relies on them.
-    pub(super) async fn merge_page(&self, page: &StatesPage) -> Result<Page, ReplicaError> {
-        let merges: Vec<_> = page.states.iter().map(|it| self.merge(it)).collect();
-        let merged = stream::iter(merges).buffer_unordered(MERGES_AT_ONCE);
-        let () = merged.try_collect().await?;
+    async fn merge_page(&self, page: &StatesPage) -> Result<Page, ReplicaError> {
+        let (replica, copy) = (&self.parts.replica, self.copy);
+        let unproven = self.merge_states(&page.states).await? | &page.unproven;
+        replica
+            .doubt_leaves(copy.partition, copy.incarnation, unproven)
+            .await?;
         Ok(Page {
             vnode: page.vnode,
             serving: page.serving,
@@ -181,37 +174,48 @@ impl<T: Throttle> CopyFetcher<'_, T> {
         })
     }
 
-    async fn merge(&self, stored: &StoredState) -> Result<(), ReplicaError> {
+    /// Merges states into the log. Returns the leaves of those keys that would grow too large, and are left as they are.
+    pub(super) async fn merge_states(
+        &self,
+        states: &[StoredState],
+    ) -> Result<Leaves, ReplicaError> {
+        let merges: Vec<_> = states.iter().map(|it| self.merge(it)).collect();
+        let merged = stream::iter(merges).buffer_unordered(MERGES_AT_ONCE);
+        let too_large: Vec<Option<u32>> = merged.try_collect().await?;
+        Ok(too_large.into_iter().flatten().collect())
+    }
+
+    async fn merge(&self, stored: &StoredState) -> Result<Option<u32>, ReplicaError> {
         if self.parts.keyspaces.is_deleted(&stored.keyspace) {
-            return Ok(()); // the other node has yet to remove it
+            return Ok(None); // the other node has yet to remove it
         }
-        let partition = self.copy.partition;
-        let not_taken = |detail: String| ReplicaError::NotTaken { partition, detail };
-        let keyspace = self.parts.keyspaces.get(&stored.keyspace);
-        let keyspace = unsynced(keyspace.map_err(|error| not_taken(error.to_string()))?);
-        let state =
-            KeyState::decode(&stored.state).map_err(|error| not_taken(error.to_string()))?;
-        let address = KeyAddress::of(&self.copy.placement, keyspace, stored.key.clone())
-            .with_member(stored.member.clone());
-        if address.partition() != partition {
-            return Err(not_taken(format!("{} belongs to another", stored.key)));
-        }
+        let address = self.address(stored)?;
+        let leaf = address.leaf().number();
         let merge = Merge {
             address,
-            state,
+            state: KeyState::decode(&stored.state).map_err(|error| self.not_taken(error))?,
             deadline: self.parts.clock.now() + PAGE_TIMEOUT,
             fence: self.copy.placement.epoch(),
         };
         match self.parts.replica.merge(merge).await {
-            // The key can't be left out: the source may be the only other owner that has an acknowledged value.
-            Err(error @ ReplicaError::TooLarge { .. }) => {
-                let StoredState { keyspace, key, .. } = stored;
-                Err(not_taken(format!(
-                    "key {key} of keyspace {keyspace}: {error}"
-                )))
-            }
-            merged => merged.map(drop),
+            Err(ReplicaError::TooLarge { .. }) => Ok(Some(leaf)),
+            merged => merged.map(|_| None),
         }
+    }
+
+    pub(super) fn address(&self, stored: &StoredState) -> Result<KeyAddress, ReplicaError> {
+        let keyspace = self.parts.keyspaces.get(&stored.keyspace);
+        let keyspace = unsynced(keyspace.map_err(|error| self.not_taken(error))?);
+        let address = KeyAddress::of(&self.copy.placement, keyspace, stored.key.clone());
+        if address.partition() != self.copy.partition {
+            return Err(self.not_taken(format!("{} belongs to another", stored.key)));
+        }
+        Ok(address.with_member(stored.member.clone()))
+    }
+
+    fn not_taken(&self, why: impl Display) -> ReplicaError {
+        let (partition, detail) = (self.copy.partition, why.to_string());
+        ReplicaError::NotTaken { partition, detail }
     }
 }
 

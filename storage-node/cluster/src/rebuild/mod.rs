@@ -5,7 +5,11 @@
 //! |---|---|
 //! | `driver` | rebuilds one vnode after the other, as long as any needs it |
 //! | `fetch` | copies another node's states page by page; also used by `moves` |
-//! | `around_damage` | skips what a source can't read, if this node has the same already |
+//! | `job` | a vnode that is repaired, and the owners that it needs |
+//! | `around_damage` | skips what a source can't read; those leaves are unproven unless this node has the same already |
+//! | `proving` | gets unproven leaves from other owners |
+//! | `losses` | what can't be repaired, and a person's decision to do without it |
+//! | `horizon` | keeps deleted keys of older disks out |
 //! | `spared` | checks whether the other owners have everything that a damaged database holds |
 //!
 //! When a replica is complete is decided in `replica::rebuilding` (pure); the changes on disk are in `replica::stage`.
@@ -18,7 +22,8 @@
 //!   vnodes give up their data, each by the same rule;
 //! - nothing is copied from other owners before every request has ended that may have relied on the lost data: its
 //!   writes are then on the other owners, or were never acknowledged;
-//! - a page counts as copied once its states are merged and in the log;
+//! - a page counts as copied once its states are merged and in the log. A key that can't be read or merged holds up no
+//!   other: the vnode refuses only its leaf;
 //! - copying gives way to this node's clients ([`BackgroundClass::Stream`](crate::overload::BackgroundClass)), but
 //!   never stops entirely.
 //!
@@ -39,6 +44,10 @@
 mod around_damage;
 mod driver;
 mod fetch;
+mod horizon;
+mod job;
+mod losses;
+mod proving;
 mod spared;
 
 use std::sync::Arc;
@@ -51,6 +60,8 @@ use prometheus_client::metrics::gauge::Gauge;
 
 pub use driver::Rebuilder;
 pub use fetch::{CopyFetcher, Fetched};
+pub use job::Repairs;
+pub use losses::Loss;
 pub use spared::OtherCopies;
 
 /// Settings for rebuilding vnodes.

@@ -8,11 +8,11 @@
 use std::time::Duration;
 
 use annulus_proto::peer::v1::ScanStates;
-use annulus_replica::replica::owners_needed;
 use annulus_ring::{NodeIndex, PartitionId, Placement};
 use futures::stream::{self, StreamExt as _};
 use tokio::time::{Instant, sleep};
 
+use super::job::sources_needed;
 use crate::parts::NodeParts;
 
 /// Time after which a node that has not answered counts as not serving.
@@ -84,8 +84,8 @@ impl OtherCopies {
             };
             let (to, epoch) = (placement.node(**other).id, placement.epoch());
             let answer = self.0.peers.to(to, epoch, deadline).states(question).await;
-            serving += usize::from(answer.is_ok_and(|page| page.serving));
+            serving += usize::from(answer.is_ok_and(|page| page.is_whole()));
         }
-        serving >= owners_needed(others.len())
+        serving >= sources_needed(&self.0.keyspaces, others.len())
     }
 }

@@ -167,6 +167,14 @@ impl SiteNotes {
         &self.0.keyspaces
     }
 
+    /// Returns those names if there are other sites, and this one does not wait for their data.
+    pub fn shared_and_filled(&self) -> BTreeSet<String> {
+        if self.0.sites.is_empty() || self.1.is_joining() {
+            return BTreeSet::new();
+        }
+        self.0.keyspaces.clone()
+    }
+
     /// Returns the other sites.
     pub fn sites(&self) -> &[Arc<SiteLacks>] {
         &self.0.sites

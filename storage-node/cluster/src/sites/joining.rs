@@ -86,7 +86,7 @@ async fn ask_site(parts: &SitesParts, placement: &Placement, way: &mut Way) -> R
     Err(match (first(answer.refused), first(answer.not_shared)) {
         (Some(keyspace), _) => {
             format!(
-                "{site} can't send keyspace {keyspace:?}: create it here with the same `conflict`, after deleting one that has another"
+                "{site} can't send keyspace {keyspace:?}: create it here with the same `conflict`, after deleting one that has another. If it is there, the nodes' logs say why"
             )
         }
         (_, Some(keyspace)) => {

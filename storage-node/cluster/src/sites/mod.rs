@@ -6,6 +6,7 @@
 //! | [`way`] | connections to a site, and the calls over them |
 //! | [`call_size`] | how much a call carries (pure) |
 //! | [`record`] | identifies records in a way that both sites understand |
+//! | [`meeting`] | finds out which keyspaces may exchange keys |
 //! | [`link`] | sends keys that were written here |
 //! | [`courier`] | sends states that clients wait for |
 //! | [`comparing`], [`due`] | compares partitions, or what has changed in them; which one is next (pure) |
@@ -26,6 +27,7 @@ mod courier;
 mod due;
 mod joining;
 mod link;
+mod meeting;
 mod metrics;
 mod record;
 mod time;
@@ -41,11 +43,13 @@ use futures::future::BoxFuture;
 
 use self::comparing::Comparer;
 pub use self::joining::tell_filling;
+pub use self::meeting::{Meeting, check_donor};
 pub use self::metrics::SiteMetrics;
 pub use self::record::{read_keyspace, read_record};
 pub use self::time::OwnTime;
 pub use self::tombstones::{OtherSites, SiteAnswer, write_verdict};
 use self::way::Way;
+use crate::agreement::Agreement;
 use crate::net::Network;
 use crate::parts::NodeParts;
 
@@ -88,6 +92,7 @@ pub struct Settings {
 pub struct SitesParts {
     pub settings: Settings,
     pub node: NodeParts,
+    pub agreement: Agreement,
     pub network: Network,
     pub certificates: Option<SiteCertificates>,
     pub metrics: SiteMetrics,

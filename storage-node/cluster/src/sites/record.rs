@@ -9,6 +9,7 @@ use annulus_replica::keyspace::{ConflictPolicy, Keyspace, Keyspaces};
 use annulus_replica::replica::KeyAddress;
 use bytes::Bytes;
 
+use super::meeting::{Meeting, donor};
 use crate::site_notes::SiteNotes;
 
 /// Returns the name of a conflict policy in messages between sites.
@@ -32,13 +33,19 @@ pub(super) fn record(keyspace: &Keyspace, key: &Key) -> Record {
 /// Names a key's encoded state for another site.
 pub(super) fn record_state(address: &KeyAddress, state: Bytes) -> RecordState {
     let record = Some(record(address.keyspace(), address.key()));
-    RecordState { record, state }
+    let donor = Some(donor(address.keyspace()));
+    RecordState {
+        record,
+        state,
+        donor,
+    }
 }
 
-pub(super) fn shared_keyspace(keyspace: &Keyspace) -> SharedKeyspace {
+pub(super) fn shared_keyspace(keyspace: &Keyspace, meeting: &Meeting) -> SharedKeyspace {
     SharedKeyspace {
         name: keyspace.name.given().to_owned(),
         conflict: conflict_name(keyspace.conflict).to_owned(),
+        incarnation: meeting.tell(keyspace),
     }
 }
 

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`shape`] | blocks and leaves, and where they and their keys are stored |
 //! | [`changes`] | the contribution of a key, and the changes that writes cause |
+//! | [`leaves`] | sets of leaves |
 //! | [`part`] | parts of leaves with very many keys |
 //! | [`summary`] | a key without its values; in which direction its state must be transferred |
 //!
@@ -27,6 +28,7 @@
 //! Not here: the stored form of a block (`storage`), when a tree is written (`replica`) and compared (`antientropy`).
 
 mod changes;
+mod leaves;
 mod part;
 mod shape;
 mod summary;
@@ -36,6 +38,7 @@ mod tests;
 
 pub use changes::root_of;
 pub use changes::{Changes, sum_of};
+pub use leaves::{Leaves, decode_leaves, encode_leaves, leaves_from};
 pub use part::{LeafPart, MOST_OF_LEAF, MOST_OF_PART, PartRange, TheirPart};
 pub use shape::{Block, Child, LEAVES, Leaf};
 pub use shape::{level_one_range, tree_range};

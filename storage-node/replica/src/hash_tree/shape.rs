@@ -1,10 +1,12 @@
 //! Blocks and leaves of a hash tree: their numbers, and where they and their keys are stored.
 
+use std::ops::Range;
+
 use annulus_ring::{PartitionCount, PartitionId, Token};
 use bytes::Bytes;
 
-use crate::storage::KeyRange;
 use crate::storage::sum_block::SLOTS;
+use crate::storage::{KeyRange, key_encoding};
 
 /// Number of bits in a slot's number.
 const SLOT_BITS: u32 = SLOTS.ilog2();
@@ -30,6 +32,12 @@ impl Leaf {
         let within = token.0 << partition_bits(partitions);
         let number = within >> (u64::BITS - LEAF_BITS);
         Self(u32::try_from(number).expect("18 bits are left"))
+    }
+
+    /// Returns the leaf in which a stored key lies; `None`: the key is too short to tell.
+    pub fn of_stored_key(partitions: PartitionCount, stored: &[u8]) -> Option<Self> {
+        let (_, token) = key_encoding::place_of(stored)?;
+        Some(Self::of(partitions, token))
     }
 
     /// Returns its number.
@@ -99,11 +107,11 @@ pub enum Child {
 }
 
 impl Child {
-    /// Returns the last leaf that it covers.
-    pub fn last_leaf(self) -> Leaf {
+    /// Returns the numbers of the leaves that it covers.
+    pub fn leaves(self) -> Range<u32> {
         match self {
-            Self::Block(block) => Leaf(block.end() - 1),
-            Self::Leaf(leaf) => leaf,
+            Self::Block(block) => block.end() - block.width()..block.end(),
+            Self::Leaf(leaf) => leaf.0..leaf.0 + 1,
         }
     }
 }
@@ -174,8 +182,12 @@ impl Block {
 
     /// Returns the number of the first leaf after all leaves below this block.
     pub fn end(self) -> u32 {
-        let leaves = LEAVES >> (SLOT_BITS * u32::from(self.level));
-        (u32::from(self.number) + 1) * leaves
+        (u32::from(self.number) + 1) * self.width()
+    }
+
+    /// Returns the number of leaves below it.
+    fn width(self) -> u32 {
+        LEAVES >> (SLOT_BITS * u32::from(self.level))
     }
 
     /// Returns the range of the keys below a block of level 2, in `Space::Data`.

@@ -12,6 +12,7 @@ use annulus_ring::NodeId;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::history::History;
 use super::{ConflictPolicy, Keyspace, KeyspaceRules, Levels};
 
 /// Limit for the number of keyspaces in a ring.
@@ -53,6 +54,9 @@ pub struct Entry {
     pub managed_by: String,
     /// The [`KeyspaceRules`] that were set, and rules that only later versions of the program know.
     pub(super) rules: Map<String, Value>,
+    /// Which other sites the keyspace has exchanged keys with.
+    #[serde(skip_serializing_if = "History::is_empty")]
+    pub(super) history: History,
     /// Other fields that only later versions of the program know.
     #[serde(flatten)]
     pub(super) other: Map<String, Value>,
@@ -146,7 +150,10 @@ impl Entry {
     pub fn keyspace(&self, name: KeyspaceName, levels: Levels) -> Result<Keyspace, String> {
         let rules = KeyspaceRules::from_json(&self.rules)?;
         let keyspace = rules.keyspace(name, levels);
-        keyspace.map_err(|refused| refused.to_string())
+        Ok(Keyspace {
+            history: self.history.clone().into(),
+            ..keyspace.map_err(|refused| refused.to_string())?
+        })
     }
 }
 

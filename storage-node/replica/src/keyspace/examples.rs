@@ -31,5 +31,6 @@ pub fn ring(nodes: u128) -> Ring {
         copies: members.len().min(3),
         members,
         levels: Levels::QUORUM,
+        shared: BTreeSet::new(),
     }
 }

@@ -128,7 +128,6 @@ impl KeyspaceRules {
             (levels, Durability::Sync)
         };
         Ok(Keyspace {
-            conflict,
             read: self.read.unwrap_or(levels.read),
             write: self.write.unwrap_or(levels.write),
             default_ttl,
@@ -137,7 +136,7 @@ impl KeyspaceRules {
             allow_sloppy: self.allow_sloppy.unwrap_or(false),
             evict: self.evict,
             max_bytes: self.max_bytes.unwrap_or_default(),
-            name,
+            ..Keyspace::new(name, conflict)
         })
     }
 

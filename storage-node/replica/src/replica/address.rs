@@ -114,7 +114,7 @@ impl KeyAddress {
     }
 
     /// Returns the leaf of the vnode's hash tree that covers the key.
-    pub(super) fn leaf(&self) -> Leaf {
+    pub fn leaf(&self) -> Leaf {
         self.leaf
     }
 

@@ -232,7 +232,9 @@ impl Committer {
         incarnation: u64,
         vnode: &Vnode,
     ) -> Result<(), ReplicaError> {
-        if vnode.incarnation() != incarnation {
+        let is_page = matches!(change, StageChange::Fill(_));
+        // A page may come after a person has made the vnode serve.
+        if vnode.incarnation() != incarnation || (is_page && vnode.rebuilding().is_none()) {
             let partition = vnode.partition();
             return Err(ReplicaError::Rebuilding { partition });
         }
@@ -247,7 +249,6 @@ impl Committer {
             self.votes.forget(vnode.partition());
         }
         // While a vnode is filled, this may be the only fsync by which a disk that hangs can be noticed.
-        let is_page = matches!(change, StageChange::Fill(_));
         let _under_way = is_page.then(|| self.meter.begin(self.clock.now()));
         stage::make(self.engine.as_ref(), vnode, change).map_err(|error| self.log_failed(error))
     }

@@ -87,6 +87,14 @@ pub enum ReplicaError {
         /// The partition.
         partition: PartitionId,
     },
+    /// The vnode's sources could not give it the key's part of the partition.
+    #[error(
+        "partition {partition}: this node may lack the latest write of the key, which too few other owners can give; if that lasts, see `annulus accept-loss`"
+    )]
+    Unproven {
+        /// The partition.
+        partition: PartitionId,
+    },
     /// The node was started or alone, and does not know yet whether its disk is the latest copy, and whether a second node
     /// runs on a copy of it.
     #[error(
@@ -96,7 +104,7 @@ pub enum ReplicaError {
         /// The partition.
         partition: PartitionId,
     },
-    /// A state that another owner has to fill the vnode with is not valid here, or can't be read there.
+    /// A state that another owner has to fill the vnode with is not valid here.
     #[error("partition {partition}: a state from another owner can't be taken: {detail}")]
     NotTaken {
         /// The partition.
@@ -179,6 +187,7 @@ impl ReplicaError {
             | Self::CutAhead { .. }
             | Self::Corrupt { .. }
             | Self::Rebuilding { .. }
+            | Self::Unproven { .. }
             | Self::Unrecognised { .. }
             | Self::NotTaken { .. }
             | Self::Promised { .. }

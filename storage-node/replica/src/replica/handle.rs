@@ -23,7 +23,7 @@ mod types;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use annulus_causality::{Ancestry, KeyState, RequestId};
+use annulus_causality::{Ancestry, KeyState};
 use annulus_ring::{PartitionId, RingEpoch};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -49,7 +49,7 @@ use super::metrics::ReplicaMetrics;
 use super::operation::{DigestPage, HeldPartition, KeyDigest, Merge, Merged, Minted, Reply, Write};
 use super::queued::{Asked, Operation};
 use super::record;
-use super::request_ids::{FirstTry, RequestIds};
+use super::request_ids::RequestIds;
 use super::stage::{self, DatabaseCondition};
 use super::stored_tree;
 use super::tombstones::TombstoneRule;
@@ -139,7 +139,7 @@ pub(super) struct Shared {
     pub(super) unsettled: Arc<Unsettled>,
     pub(super) caches: Arc<Caches>,
     pub(super) ancestries: Arc<Ancestries>,
-    request_ids: Arc<RequestIds>,
+    pub(super) request_ids: Arc<RequestIds>,
     watch: LeafWatch,
     pub(super) metrics: ReplicaMetrics,
     meter: DiskMeter,
@@ -365,25 +365,6 @@ impl Replica {
         Ok(state.map(|state| state.digest()))
     }
 
-    /// Returns what this owner knows of a request's first try. Refuses an unseen request if its id could not be remembered.
-    pub async fn first_try(
-        &self,
-        address: &KeyAddress,
-        id: RequestId,
-    ) -> Result<FirstTry, ReplicaError> {
-        // The key is read first: an id is remembered before its key forgets it.
-        let (state, ids) = (self.read(address).await?, &self.shared.request_ids);
-        match state.and_then(|state| state.stamp_of(state.known_request(id)?)) {
-            Some(stamp) => Ok(FirstTry::At(stamp.ms())),
-            None if ids.contains(address, id) => Ok(FirstTry::Forgotten),
-            None if ids.is_full(self.shared.clock.wall_ms()) => {
-                let what = "ids of writes that may be retried";
-                Err(ReplicaError::Overloaded { what })
-            }
-            None => Ok(FirstTry::Unseen),
-        }
-    }
-
     /// Returns what the last writes of a key began with, as far as this node remembers them.
     pub fn ancestries(&self, address: &KeyAddress) -> Vec<Ancestry> {
         self.shared.ancestries.of(address)
@@ -396,7 +377,7 @@ impl Replica {
         after: Option<Bytes>,
     ) -> Result<DigestPage, ReplicaError> {
         let vnode = self.shared.vnode(partition)?;
-        let since = vnode.readable()?;
+        let since = vnode.all_readable()?;
         let found = self
             .scan(&vnode, after, DIGEST_PAGE, |_, found| found)
             .await?;
@@ -412,7 +393,7 @@ impl Replica {
     async fn load(&self, address: &KeyAddress) -> Result<Option<KeyState>, ReplicaError> {
         self.check_sole(address)?;
         let vnode = self.shared.vnode(address.partition())?;
-        let since = vnode.readable()?;
+        let since = vnode.key_readable(address)?;
         let engine = &self.shared.engine;
         let read = match engine.get_in_memory(address.space(), address.stored()) {
             Ok(InMemory::Known(found)) => Ok(found),

@@ -33,7 +33,7 @@ impl Committer {
     ) -> Result<Option<Minted>, ReplicaError> {
         let (write, vnode) = (&*asked.request, &asked.vnode);
         self.admit(write.deadline, vnode, write.fence, write.content.is_some())?;
-        vnode.serving()?;
+        vnode.serves_key(&write.address)?;
         let (address, now_ms) = (&write.address, self.trusted_ms(Mistake::MintsInDoubt)?);
         let Before::Known(local) = self.before(address, asked, batch)? else {
             return Ok(None);
@@ -119,6 +119,13 @@ impl Committer {
         {
             state.drop_expired(self.tombstones.expired_before_ms(trusted_ms));
             changed = state != *local;
+        }
+        if let Some(local) = local.as_deref()
+            && address.keyspace().conflict == ConflictPolicy::Siblings
+            && !mistake::is_made(Mistake::FirstTryReturns)
+        {
+            self.request_ids
+                .withdraw_first_tries(address, local, &mut state);
         }
         // If a tombstone was removed here and a late copy brings it back, no event was forgotten.
         let was_reaped = local.is_none() && self.tombstones.is_due(&merge.state, now_ms);

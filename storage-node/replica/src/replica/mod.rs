@@ -25,12 +25,14 @@
 //! | [`deleted`] | pure: the number of tombstones that are still kept |
 //! | [`tombstones`], [`reclaiming`], [`together`] | when tombstones and expired values may go (pure); their removal |
 //! | [`reclaimable`] | pure: where a vnode has such records, so that scans skip the rest |
+//! | [`horizons`] | how far a vnode has removed tombstones |
 //! | [`workers`] | whether a committer is a thread or a task of a simulation |
 //! | [`voting`], [`round_lease`], [`unsettled`] | how a committer votes on a ballot; its lease; keys that need a new agreement |
 //! | [`vnode`], [`vnode_record`] | the vnodes: identity, supply of key epochs, the epoch fence; their records on disk |
 //! | [`damage`] | what happens to a vnode whose data can't be read or trusted |
 //! | [`rebuilding`] | pure: which data a vnode still lacks while it is rebuilt |
 //! | [`stage`] | the stages of a rebuild: a vnode drops its data, is filled from other owners, serves again |
+//! | [`unproven`] | the leaves that the sources of a vnode could not give, and that it refuses |
 //! | [`released`] | replicas that this node no longer owns, and their deletion |
 //! | [`record`] | the format of a key's state on disk, with a checksum |
 //! | [`stored_tree`] | the vnodes' hash trees on disk |
@@ -66,6 +68,7 @@ mod error;
 mod fatal;
 mod gaps;
 mod handle;
+mod horizons;
 mod last_stamp;
 mod lists;
 mod memo;
@@ -88,6 +91,7 @@ mod stored_tree;
 mod together;
 pub mod tombstones;
 mod transition;
+mod unproven;
 mod unsettled;
 mod update;
 mod updating;
@@ -112,6 +116,7 @@ pub use handle::{
     HeadsWanted, MemberKnown, MembersPage, MembersWanted, Replica, ReplicaOptions, SlicesWanted,
     VnodeIds, patiently,
 };
+pub use horizons::Horizons;
 pub use operation::{
     DigestPage, Durable, HeldPartition, KeyDigest, Merge, Merged, Minted, Scrubbed, StatesPage,
     StoredState, UnsoundVnode, VnodeStatus, Write,

@@ -13,8 +13,10 @@ use tokio::time::Instant;
 
 use super::address::KeyAddress;
 use super::error::ReplicaError;
+use super::horizons::Horizons;
 use super::rebuilding::{Origin, Rebuilding};
 use super::vnode::Vnode;
+use crate::hash_tree::Leaves;
 use crate::storage::key_encoding::{DecodedKey, Member};
 
 /// The channel through which a committer answers an operation.
@@ -179,11 +181,13 @@ pub struct VnodeStatus {
     pub is_serving: bool,
     /// Whether damage was found and the vnode is not rebuilt yet; some of its keys are unavailable.
     pub is_damaged: bool,
+    /// Whether it refuses keys that its sources could not give it.
+    pub has_unproven: bool,
     /// Progress of filling the vnode; `None`: it is complete.
     pub rebuilding: Option<Rebuilding>,
 }
 
-/// A vnode that is damaged or not completely filled.
+/// A vnode that is damaged, not completely filled, or has unproven leaves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnsoundVnode {
     /// The partition.
@@ -206,7 +210,7 @@ impl UnsoundVnode {
 }
 
 /// A page of a vnode's states, for another owner that has lost its own.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct StatesPage {
     /// Identifier of the vnode.
     pub vnode: VnodeId,
@@ -223,9 +227,18 @@ pub struct StatesPage {
     pub began_empty: bool,
     /// The vnode may have promised any round of ballots below this one; set only for a move that requests no states.
     pub promised_below: u64,
+    /// The leaves in which the vnode may lack acknowledged writes.
+    pub unproven: Leaves,
+    /// How far the vnode has removed tombstones.
+    pub horizons: Horizons,
 }
 
 impl StatesPage {
+    /// Returns whether the vnode answers for all keys.
+    pub fn is_whole(&self) -> bool {
+        self.serving && self.unproven.is_empty()
+    }
+
     /// Returns the size of its states and their keys, in bytes. Sending the page to another node takes about as much.
     pub fn bytes(&self) -> usize {
         let bytes = |stored: &StoredState| {

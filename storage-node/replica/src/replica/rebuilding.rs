@@ -15,6 +15,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::acceptor::MOST_AHEAD_US;
+use super::horizons::Horizons;
 use crate::mistake::{self, Mistake};
 
 /// The reason why a vnode must be filled.
@@ -64,6 +65,9 @@ pub struct Rebuilding {
     pub inherited_promises: u64,
     /// Progress for each owner that was read.
     pub sources: BTreeMap<NodeId, Source>,
+    /// The latest [horizon](super::Horizons) that a source has told of each keyspace, with the first source that did.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub horizons: BTreeMap<String, (u64, NodeId)>,
 }
 
 /// Progress of reading one owner.
@@ -115,6 +119,17 @@ impl Rebuilding {
             predates_stream: false,
             inherited_promises: 0,
             sources,
+            horizons: BTreeMap::new(),
+        }
+    }
+
+    /// Notes the horizons of a source.
+    pub fn hear_horizons(&mut self, source: NodeId, told: &Horizons) {
+        for (keyspace, told_ms) in told {
+            let known = self.horizons.get(keyspace);
+            if known.is_none_or(|(known_ms, _)| known_ms < told_ms) {
+                self.horizons.insert(keyspace.clone(), (*told_ms, source));
+            }
         }
     }
 
@@ -213,7 +228,7 @@ impl Rebuilding {
         self.origin == Origin::Joining || self.predates_stream
     }
 
-    /// Returns whether the vnode may serve. `others` are the partition's other owners.
+    /// Returns whether the vnode may serve. `others` are the partition's other owners, of which it has to read `needed`.
     ///
     /// It needs enough of them that serve. A new vnode has lost nothing, so for it the data of all others, whatever
     /// they have, is enough as well: this lets a ring start whose nodes are all new. And if too few others serve
@@ -221,11 +236,11 @@ impl Rebuilding {
     ///
     /// A move that replaces the only owner, whose disk is destroyed, has no source and does not wait for this vnode.
     /// So the vnode may be the only owner before the move has made it serve.
-    pub fn is_complete(&self, others: &[NodeId]) -> bool {
+    pub fn is_complete(&self, others: &[NodeId], needed: usize) -> bool {
         let read = |owner: &&NodeId| self.is_read(**owner);
         let proven = |owner: &&NodeId| self.is_proven(**owner);
         let all_read = others.iter().filter(read).count() == others.len();
-        others.iter().filter(proven).count() >= owners_needed(others.len())
+        others.iter().filter(proven).count() >= needed
             || (self.is_content_with_all() && all_read)
             || (others.is_empty() && self.holds_all_streamed())
     }
@@ -247,7 +262,7 @@ impl Rebuilding {
     }
 }
 
-/// Returns how many of the `others` must be read: N-W+1.
+/// Returns how many of the `others` must be read if W is a majority: N-W+1.
 pub fn owners_needed(others: usize) -> usize {
     if mistake::is_made(Mistake::RebuildFromOne) {
         return 1;

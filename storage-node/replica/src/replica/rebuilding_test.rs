@@ -22,6 +22,10 @@ fn page(vnode: u64, serving: bool, last: Option<&'static [u8]>) -> Page {
     }
 }
 
+fn is_complete(rebuilding: &Rebuilding, others: &[NodeId]) -> bool {
+    rebuilding.is_complete(others, owners_needed(others.len()))
+}
+
 fn begun(origin: Origin) -> Rebuilding {
     Rebuilding::begin(origin, 1)
 }
@@ -51,12 +55,15 @@ fn an_owner_counts_once_it_was_read_to_its_end() {
     assert!(!lost.is_read(node(1)));
     assert!(lost.take(node(1), &page(7, true, None)));
     assert!(
-        lost.is_read(node(1)) && !lost.is_complete(&others),
+        lost.is_read(node(1)) && !is_complete(&lost, &others),
         "one of two"
     );
     assert!(lost.take(node(2), &page(8, true, None)));
-    assert!(lost.is_complete(&others));
-    assert!(!lost.is_complete(&[node(1), node(3)]), "the owners changed");
+    assert!(is_complete(&lost, &others));
+    assert!(
+        !is_complete(&lost, &[node(1), node(3)]),
+        "the owners changed"
+    );
     assert_eq!(
         (lost.sources[&node(1)].keys, lost.sources[&node(1)].bytes),
         (1, 10)
@@ -79,7 +86,7 @@ fn new_owners_prove_nothing_to_one_that_lost_data() {
         let mut lost = begun(origin);
         assert!(!lost.take(node(1), &page(7, false, None)));
         assert!(lost.take(node(2), &page(8, true, None)));
-        assert!(!lost.is_complete(&others));
+        assert!(!is_complete(&lost, &others));
     }
 }
 
@@ -88,7 +95,7 @@ fn a_source_that_was_replaced_halfway_is_not_missed() {
     let mut new = begun(Origin::New);
     assert!(new.take(node(1), &page(7, true, Some(b"a"))));
     assert!(new.take(node(2), &page(8, true, None)));
-    assert!(new.is_complete(&[node(2)]));
+    assert!(is_complete(&new, &[node(2)]));
     assert!(!new.began_empty());
 }
 
@@ -123,18 +130,18 @@ fn a_ring_of_new_nodes_begins_to_serve_and_a_lone_lost_copy_never() {
     let others = [node(1), node(2)];
     let mut new = begun(Origin::New);
     assert!(new.take(node(1), &page(7, false, None)));
-    assert!(!new.is_complete(&others));
+    assert!(!is_complete(&new, &others));
     assert!(new.take(node(2), &page(8, true, None)));
-    assert!(new.is_complete(&others));
-    assert!(begun(Origin::New).is_complete(&[]));
-    assert!(!begun(Origin::Lost).is_complete(&[]));
+    assert!(is_complete(&new, &others));
+    assert!(is_complete(&begun(Origin::New), &[]));
+    assert!(!is_complete(&begun(Origin::Lost), &[]));
 }
 
 #[test]
 fn a_copy_that_a_move_has_made_the_only_one_serves_with_what_it_has() {
     let joining = begun(Origin::Joining);
-    assert!(joining.is_complete(&[]));
-    assert!(!joining.is_complete(&[node(1)]));
+    assert!(is_complete(&joining, &[]));
+    assert!(!is_complete(&joining, &[node(1)]));
 }
 
 proptest! {
@@ -156,7 +163,7 @@ proptest! {
         let majority = all / 2 + 1;
         // Acknowledged writes that counted this vnode are on at least `majority - 1` of the others.
         let avoidable = others - (majority - 1);
-        prop_assert_eq!(lost.is_complete(&owners), read > avoidable);
+        prop_assert_eq!(is_complete(&lost, &owners), read > avoidable);
     }
 
     #[test]

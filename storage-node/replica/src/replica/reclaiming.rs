@@ -18,12 +18,12 @@ use super::handle::Replica;
 use super::operation::{Admitted, Reply};
 use super::queued::Operation;
 use super::reclaimable::Reclaimable;
-use super::record;
 use super::tombstones::{
     self, Decision, Finding, Reclaim, ReclaimStep, Reclaimed, ScanPage, TombstoneFound,
     TombstoneRule, TombstonesFound,
 };
 use super::vnode::Vnode;
+use super::{horizons, record};
 use crate::hash_tree::Leaf;
 use crate::keyspace::{ConflictPolicy, Durability, Keyspaces};
 use crate::mistake::Mistake;
@@ -44,7 +44,6 @@ impl Replica {
         let reclaimed = async {
             let vnode = self.shared.vnode(partition)?;
             vnode.check_fence(reclaim.fence, false)?;
-            vnode.serving()?;
             match &reclaim.through {
                 Some(last) => self.warm_together(&reclaim.address, last).await?,
                 None => self.warm(&reclaim.address).await?,
@@ -346,7 +345,9 @@ impl Committer {
     ) -> Result<(Reclaimed, Durability), ReplicaError> {
         self.admit(reclaim.deadline, vnode, reclaim.fence, false)?;
         // A vnode that lacks its data proves nothing, and its records may be incomplete.
-        vnode.serving()?;
+        if !reclaim.step.is_purge() {
+            vnode.serving()?;
+        }
         let now_ms = self.trusted_ms(Mistake::DropsInDoubt)?;
         if let Some(last) = &reclaim.through {
             return self.reclaim_together((reclaim, last), now_ms, vnode, batch);
@@ -360,7 +361,7 @@ impl Committer {
             return Ok((kept, durability));
         }
         let drops = reclaim.step == ReclaimStep::DropExpired;
-        if !drops && self.has_members(address, vnode, batch)? {
+        if !drops && !reclaim.step.is_purge() && self.has_members(address, vnode, batch)? {
             return Ok((Reclaimed::Other, durability));
         }
         let gone = if drops && let Some(local) = local.as_deref() {
@@ -381,6 +382,13 @@ impl Committer {
                 (reclaimed, Durability::Sync)
             }
             Decision::Remove(reclaimed) => {
+                match (reclaim.step, &local) {
+                    (ReclaimStep::Remove { .. }, Some(it)) => {
+                        horizons::pass(vnode, address, it, batch);
+                    }
+                    (ReclaimStep::Forget, _) => horizons::forget(vnode, &address.keyspace().name),
+                    _ => {}
+                }
                 batch.remove(vnode, address, local.as_deref());
                 (reclaimed, durability)
             }

@@ -3,6 +3,9 @@
 //! A key remembers its last eight requests. When it drops an id that is not [dated](RequestId::is_dated), the id comes
 //! here, in the same log write, and stays until ten minutes after its write. None is forgotten early: a node whose memory
 //! is full refuses new ones. A completion record of RIFL (Lee et al., SOSP 2015) does the same, and has the answer, too.
+//!
+//! The id of a [retry](RequestId::retried) stays for a day. Its first try may lie at an owner that is away, and is withdrawn
+//! when that one brings it.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -12,12 +15,17 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::address::KeyAddress;
 use super::commit_batch::CommitBatch;
+use super::error::ReplicaError;
+use super::handle::Replica;
 use crate::storage::{Cursor, Engine, EngineError, KeyRange, Space};
 
 /// Start of the records' keys. The minute and the hash follow, big-endian; the records are empty.
 const PREFIX: &[u8] = b"request-id/";
 
 const MINUTE_MS: u64 = 60_000;
+
+/// Further minutes for which the id of a retry stays.
+const RETRY_MINUTES: u64 = 24 * 60;
 
 /// Most ids that a node remembers. They take about 40 MiB.
 const MOST_IDS: usize = 3_500_000;
@@ -31,6 +39,27 @@ pub enum FirstTry {
     At(u64),
     /// The try was made, and the key has forgotten its result.
     Forgotten,
+}
+
+impl Replica {
+    /// Returns what this owner knows of a request's first try. Refuses an unseen request if its id could not be remembered.
+    pub async fn first_try(
+        &self,
+        address: &KeyAddress,
+        id: RequestId,
+    ) -> Result<FirstTry, ReplicaError> {
+        // The key is read first: an id is remembered before its key forgets it.
+        let (state, ids) = (self.read(address).await?, &self.shared.request_ids);
+        match state.and_then(|state| state.stamp_of(state.known_request(id)?)) {
+            Some(stamp) => Ok(FirstTry::At(stamp.ms())),
+            None if ids.contains(address, id) => Ok(FirstTry::Forgotten),
+            None if ids.is_full(self.shared.clock.wall_ms()) => {
+                let what = "ids of writes that may be retried";
+                Err(ReplicaError::Overloaded { what })
+            }
+            None => Ok(FirstTry::Unseen),
+        }
+    }
 }
 
 /// Hashes of keys and ids, by the minute of their write.
@@ -51,8 +80,27 @@ impl RequestIds {
     }
 
     pub(super) fn contains(&self, address: &KeyAddress, id: RequestId) -> bool {
-        let hash = hash(address, id);
-        !id.is_dated() && self.0.read().values().any(|ids| ids.contains(&hash))
+        !id.is_dated() && self.has(hash(address, id))
+    }
+
+    fn has(&self, hash: u64) -> bool {
+        self.0.read().values().any(|ids| ids.contains(&hash))
+    }
+
+    /// Withdraws the siblings that a merge has added to `before`, if their requests were made and replaced long ago.
+    pub(super) fn withdraw_first_tries(
+        &self,
+        address: &KeyAddress,
+        before: &KeyState,
+        merged: &mut KeyState,
+    ) {
+        let late = merged
+            .unremembered()
+            .filter(|(dot, _)| !before.clock().covers(*dot));
+        let replaced = late.filter(|(_, id)| self.has(hash(address, *id)));
+        for (dot, _) in replaced.collect::<Vec<_>>() {
+            merged.withdraw(dot);
+        }
     }
 
     pub(super) fn is_full(&self, now_ms: u64) -> bool {
@@ -75,7 +123,7 @@ impl RequestIds {
         let known = before.into_iter().flat_map(KeyState::requests);
         let dropped = known.filter(|(id, _)| !id.is_dated() && after.known_request(*id).is_none());
         for (id, stamp) in dropped.filter(|_| !address.keyspace().is_cache()) {
-            let (minute, first) = (stamp.ms() / MINUTE_MS, now_ms().map_or(0, first_minute));
+            let (minute, first) = (minute_of(id, stamp.ms()), now_ms().map_or(0, first_minute));
             let (mut minutes, changes) = (self.0.write(), batch.beside(address.keyspace()));
             if minutes.keys().next().is_some_and(|oldest| *oldest < first) {
                 *minutes = minutes.split_off(&first);
@@ -89,12 +137,22 @@ impl RequestIds {
     }
 }
 
+/// Returns the minute under which an id is kept. Retries of one hour share theirs, since a lookup tries every minute.
+fn minute_of(id: RequestId, written_ms: u64) -> u64 {
+    let minute = written_ms / MINUTE_MS;
+    if id.is_retried() {
+        return (minute + RETRY_MINUTES).next_multiple_of(60);
+    }
+    minute
+}
+
 /// Returns the earliest minute whose ids are still remembered.
 fn first_minute(now_ms: u64) -> u64 {
     now_ms.saturating_sub(RECENT_REQUESTS_WINDOW_MS) / MINUTE_MS
 }
 
 fn hash(address: &KeyAddress, id: RequestId) -> u64 {
+    let id = id.original();
     let id = [id.client.to_le_bytes(), id.sequence.to_le_bytes()];
     xxh3_64_with_seed(id.as_flattened(), xxh3_64_with_seed(address.stored(), 0))
 }

@@ -15,12 +15,14 @@ use bytes::Bytes;
 
 use super::caches;
 use super::deleted::DeletedKeys;
+use super::horizons::{self, HORIZONS};
 use super::last_stamp::LAST_STAMPS;
 use super::rebuilding::{Origin, Rebuilding};
 use super::round_lease::{self, LEASES};
+use super::unproven::{self, UNPROVEN};
 use super::vnode::Vnode;
 use super::vnode_record::{VNODES, leave_out_rule, put_record};
-use crate::hash_tree::tree_range;
+use crate::hash_tree::{Leaves, tree_range};
 use crate::mistake::{self, Mistake};
 use crate::storage::{
     Batch, Engine, EngineError, Entry, KeyRange, PerPartition, Persistence, Space, SumBlock,
@@ -52,6 +54,10 @@ pub(super) enum StageChange {
     Fill(Rebuilding),
     /// The vnode is complete and serves.
     Serve,
+    /// The vnode refuses the keys of these leaves.
+    DoubtLeaves(Leaves),
+    /// The vnode answers for the keys of these leaves again.
+    TrustLeaves(Leaves),
     /// The vnode deletes all keys of caches, and nothing else.
     ForgetCaches,
 }
@@ -131,7 +137,16 @@ pub(super) fn found(
 pub(super) fn erase(engine: &dyn Engine, partition: PartitionId) -> Result<(), EngineError> {
     let mut batch = emptying(Batch::new(), partition);
     caches::forget(&mut batch, partition);
-    for records in [VNODES, REBUILDS, JOINED, BEGAN_EMPTY, LEASES, LAST_STAMPS] {
+    for records in [
+        VNODES,
+        REBUILDS,
+        JOINED,
+        BEGAN_EMPTY,
+        LEASES,
+        LAST_STAMPS,
+        UNPROVEN,
+        HORIZONS,
+    ] {
         batch.delete(Space::Meta, records.key(partition));
     }
     batch.put(Space::Meta, ERASED.key(partition), Bytes::new());
@@ -194,11 +209,14 @@ pub(super) fn make(
                 batch.put(Space::Meta, BEGAN_EMPTY.key(partition), Bytes::new());
             }
             round_lease::inherit_promises(&mut batch, vnode);
+            horizons::inherit(vnode, &mut batch);
             engine.write(&batch, Persistence::Synced)?;
             vnode.filled(None);
-            tracing::info!(%partition, "vnode is intact and serves");
+            tracing::info!(%partition, "vnode is filled and serves");
             Ok(())
         }
+        StageChange::DoubtLeaves(leaves) => unproven::set(engine, vnode, vnode.unproven() | leaves),
+        StageChange::TrustLeaves(leaves) => unproven::set(engine, vnode, vnode.unproven() - leaves),
         StageChange::ForgetCaches => {
             let mut batch = Batch::new();
             caches::forget(&mut batch, partition);
@@ -242,8 +260,13 @@ fn reset_for_rebuild(
     caches::forget(&mut batch, vnode.partition());
     let clock = new_clock(&mut batch, vnode.partition(), vnode_id);
     put(&mut batch, vnode.partition(), &rebuilding);
+    batch.delete(Space::Meta, UNPROVEN.key(vnode.partition()));
+    if is_emptied {
+        batch.delete(Space::Meta, HORIZONS.key(vnode.partition()));
+    }
     engine.write(&batch, Persistence::Synced)?;
     if is_emptied {
+        vnode.horizons.lock().clear();
         vnode.set_root(SumBlock::default());
         *vnode.deleted() = DeletedKeys::none();
     }

@@ -18,9 +18,9 @@ use super::committer::Committer;
 use super::damage::{damaged, intact};
 use super::error::ReplicaError;
 use super::handle::Replica;
-use super::record;
 use super::tombstones::{Decision, Reclaim, ReclaimStep, Reclaimed, TombstoneRule};
 use super::vnode::Vnode;
+use super::{horizons, record};
 use crate::keyspace::Durability;
 use crate::storage::key_encoding::{self, Member};
 use crate::storage::{KeyRange, ScanLimit, Space};
@@ -79,10 +79,7 @@ fn decide(
             digest,
             vnode: confirmed,
         } if vnode == confirmed && is_named(digest) => Decision::Remove(Reclaimed::Same { vnode }),
-        ReclaimStep::Confirm { .. }
-        | ReclaimStep::Remove { .. }
-        | ReclaimStep::DropExpired
-        | ReclaimStep::Forget => Decision::Keep(Reclaimed::Other),
+        _ => Decision::Keep(Reclaimed::Other),
     }
 }
 
@@ -162,6 +159,7 @@ impl Committer {
             Decision::Remove(reclaimed) => {
                 for (entry, (member, state)) in found.into_iter().zip(held) {
                     let address = address.of_other_member(member, entry.key);
+                    horizons::pass(vnode, &address, &state, batch);
                     batch.remove(vnode, &address, Some(&state));
                 }
                 (reclaimed, durability)

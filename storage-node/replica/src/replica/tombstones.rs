@@ -127,6 +127,18 @@ pub enum ReclaimStep {
     DropExpired,
     /// Removes the record, whatever it holds, because its keyspace was deleted.
     Forget,
+    /// Removes a record of an older disk, if it has not changed, because the other owners have forgotten its deletion.
+    Purge {
+        /// Digest of the record.
+        digest: u128,
+    },
+}
+
+impl ReclaimStep {
+    /// Returns whether the step is for a vnode that is being filled. All others need one that has all its data.
+    pub(super) fn is_purge(self) -> bool {
+        matches!(self, Self::Purge { .. })
+    }
 }
 
 /// The result of a step.
@@ -203,9 +215,7 @@ pub fn decide(
                 values: 0,
                 bytes: 0,
             },
-            ReclaimStep::Confirm { .. } | ReclaimStep::Remove { .. } | ReclaimStep::Forget => {
-                Reclaimed::Absent { vnode }
-            }
+            _ => Reclaimed::Absent { vnode },
         });
     };
     let is_named = |digest| rule.is_due(local, now_ms) && local.record_digest() == digest;
@@ -221,7 +231,10 @@ pub fn decide(
         {
             Decision::Remove(Reclaimed::Same { vnode })
         }
-        ReclaimStep::Confirm { .. } | ReclaimStep::Remove { .. } => {
+        ReclaimStep::Purge { digest } if local.record_digest() == digest => {
+            Decision::Remove(Reclaimed::Same { vnode })
+        }
+        ReclaimStep::Confirm { .. } | ReclaimStep::Remove { .. } | ReclaimStep::Purge { .. } => {
             Decision::Keep(Reclaimed::Other)
         }
         ReclaimStep::DropExpired => drop_expired(rule, vnode, local, now_ms),

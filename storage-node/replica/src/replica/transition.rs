@@ -1,8 +1,8 @@
 //! Computes the new state of a key after a write or a merge. Pure: states, clocks and the time are arguments.
 
 use annulus_causality::{
-    Content, Dot, HlcStamp, KEY_BYTES_MAX, KeyState, MintError, NewWrite, Received, VersionVector,
-    VnodeClock,
+    ConflictPolicy, Content, Dot, HlcStamp, KEY_BYTES_MAX, KeyState, MintError, NewWrite, Received,
+    VersionVector, VnodeClock,
 };
 use annulus_ring::PartitionId;
 
@@ -134,13 +134,17 @@ fn new_write(write: &Write, stamp: HlcStamp, now_ms: u64) -> NewWrite {
         Some(value) => (Content::Value(value.clone()), ttl),
         None => (Content::Tombstone, None),
     };
+    // Where the last writer wins, a first try that comes late loses by its timestamp.
+    let may_double = write.retry_since_ms.is_some()
+        && write.address.keyspace().conflict == ConflictPolicy::Siblings;
+    let id = write
+        .request_id
+        .map(|id| if may_double { id.retried() } else { id });
     NewWrite {
         content,
         stamp,
         expires_at_ms: ttl.map(|ttl| now_ms.saturating_add(ttl.milliseconds())),
-        request_id: write
-            .request_id
-            .filter(|_| !mistake::is_made(Mistake::RetryMintsAgain)),
+        request_id: id.filter(|_| !mistake::is_made(Mistake::RetryMintsAgain)),
     }
 }
 
@@ -153,7 +157,7 @@ fn not_minted(partition: PartitionId, error: MintError) -> ReplicaError {
 
 #[cfg(test)]
 mod tests {
-    use annulus_causality::{Actor, ConflictPolicy, KeyEpoch, VnodeId};
+    use annulus_causality::{Actor, KeyEpoch, VnodeId};
     use bytes::Bytes;
 
     use super::*;

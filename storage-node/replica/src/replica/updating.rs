@@ -39,7 +39,7 @@ impl Committer {
     ) -> Result<Option<Applied>, ReplicaError> {
         let (apply, vnode) = (&*asked.request, &asked.vnode);
         self.admit(apply.deadline, vnode, apply.fence, apply.grows())?;
-        vnode.serving()?;
+        apply.touched().try_for_each(|it| vnode.serves_key(it))?;
         let now_ms = self.trusted_ms(Mistake::MintsInDoubt)?;
         let mut records = Records::default();
         for address in apply.touched() {

@@ -17,15 +17,18 @@ use parking_lot::{Mutex, MutexGuard};
 
 pub(super) use self::all::Vnodes;
 use self::state::{Damage, VnodeState};
+use super::address::KeyAddress;
 use super::crowds::Crowds;
 use super::deleted::DeletedKeys;
 use super::error::ReplicaError;
 use super::gaps::GapMemory;
+use super::horizons::Horizons;
 use super::operation::HeldPartition;
 use super::rebuilding::Rebuilding;
 use super::reclaimable::Reclaimable;
 use super::stage::NewVnode;
 use super::vnode_record::{leave_out_rule, put_record};
+use crate::hash_tree::Leaves;
 use crate::mistake::{self, Mistake};
 use crate::storage::{Batch, Engine, EngineError, Persistence, SumBlock};
 use crate::watched::Watched;
@@ -51,6 +54,10 @@ pub(super) struct Vnode {
     state: Mutex<VnodeState>,
     /// What [`VnodeState::serving`] returns, or [`SERVES_NOT`], so that reads need no lock.
     serving: AtomicU64,
+    /// Whether the state has unproven leaves, for the same reason.
+    has_unproven: AtomicBool,
+    /// How far its tombstones were removed. Only the partition's committer changes this.
+    pub(super) horizons: Mutex<Horizons>,
     /// The partition move that it was created for; `None`: none.
     joined: Option<MoveId>,
     /// Whether that move is still in progress and responsible for this replica; the node is no owner yet.
@@ -102,6 +109,8 @@ impl Vnode {
             reclaimable: Mutex::new(Reclaimable::anywhere()),
             crowds: Mutex::new(Crowds::new(node.gap_memory.clone())),
             serving: AtomicU64::new(state.serving().unwrap_or(SERVES_NOT)),
+            has_unproven: AtomicBool::new(false),
+            horizons: Mutex::default(),
             state: Mutex::new(state),
             joined,
             joining: AtomicBool::new(false),
@@ -180,6 +189,49 @@ impl Vnode {
         self.serving()
     }
 
+    /// Returns an error unless the vnode serves and has every acknowledged write of a key.
+    pub(super) fn serves_key(&self, address: &KeyAddress) -> Result<(), ReplicaError> {
+        self.serving()?;
+        self.check_proven(|unproven| unproven.contains(address.leaf().number()))
+    }
+
+    /// Returns the same as [`Self::readable`], for a read of one key.
+    pub(super) fn key_readable(&self, address: &KeyAddress) -> Result<u64, ReplicaError> {
+        let since = self.readable()?;
+        self.check_proven(|unproven| unproven.contains(address.leaf().number()))?;
+        Ok(since)
+    }
+
+    /// Returns the same as [`Self::readable`], for a read that takes the keys that it does not find for absent.
+    pub(super) fn all_readable(&self) -> Result<u64, ReplicaError> {
+        let since = self.readable()?;
+        self.check_proven(|_| true)?;
+        Ok(since)
+    }
+
+    fn check_proven(&self, meets: impl FnOnce(&Leaves) -> bool) -> Result<(), ReplicaError> {
+        let counts = self.has_unproven() && !mistake::is_made(Mistake::UnprovenServes);
+        if counts && meets(&self.state.lock().unproven) {
+            let partition = self.partition;
+            return Err(ReplicaError::Unproven { partition });
+        }
+        Ok(())
+    }
+
+    pub(super) fn has_unproven(&self) -> bool {
+        self.has_unproven.load(Ordering::Acquire)
+    }
+
+    /// Returns the leaves in which the vnode may lack acknowledged writes.
+    pub(super) fn unproven(&self) -> Leaves {
+        self.state.lock().unproven.clone()
+    }
+
+    pub(super) fn set_unproven(&self, leaves: Leaves) {
+        self.change(|state| state.unproven = leaves);
+        self.node.losses.change(|count| count + 1);
+    }
+
     /// Returns an error if a read that began in this incarnation may have missed data.
     pub(super) fn still_readable(&self, since: u64) -> Result<(), ReplicaError> {
         let partition = self.partition;
@@ -195,6 +247,8 @@ impl Vnode {
         let mut state = self.state.lock();
         let changed = change(&mut state);
         let serving = state.serving().unwrap_or(SERVES_NOT);
+        let has_unproven = !state.unproven.is_empty();
+        self.has_unproven.store(has_unproven, Ordering::Release);
         self.serving.store(serving, Ordering::Release);
         changed
     }
@@ -218,7 +272,8 @@ impl Vnode {
     }
 
     fn is_unsound(&self) -> bool {
-        self.is_owned() && !self.is_joining() && (self.is_damaged() || !self.is_complete())
+        let lacks_keys = || self.is_damaged() || !self.is_complete() || self.has_unproven();
+        self.is_owned() && !self.is_joining() && lacks_keys()
     }
 
     /// Returns whether some of its data could not be read, so that other nodes must not rely on it.

@@ -106,7 +106,7 @@ impl Replica {
             self.check_sole(&proposal.address)?;
             let vnode = self.shared.vnode(partition)?;
             vnode.check_fence(proposal.fence, false)?;
-            check_votes(&vnode)?;
+            check_votes(&vnode, &proposal.address)?;
             let proposal = Arc::new(proposal);
             self.over_record(&proposal.address, &proposal, &vnode, Operation::Vote)
                 .await
@@ -240,7 +240,7 @@ impl Committer {
         let (proposal, vnode) = (&*asked.request, &asked.vnode);
         let Proposal { address, step, .. } = proposal;
         self.admit(proposal.deadline, vnode, proposal.fence, false)?;
-        check_votes(vnode)?;
+        check_votes(vnode, address)?;
         let Before::Known(local) = self.before(address, asked, batch)? else {
             return Ok(None);
         };
@@ -410,7 +410,7 @@ impl Committer {
             // The expired bytes belong to the ballot. The owners must agree that the key is deleted.
             ReclaimStep::DropExpired => Some(nothing),
             // When the keyspace is deleted, all its promises are void.
-            ReclaimStep::Forget => None,
+            ReclaimStep::Forget | ReclaimStep::Purge { .. } => None,
             ReclaimStep::Confirm { .. } | ReclaimStep::Remove { .. } => {
                 // The key begins again with the time as its round, which must be above this one on every clock.
                 let skew_us = milliseconds(self.tombstones.max_clock_skew).saturating_mul(1000);
@@ -479,11 +479,11 @@ impl Committer {
 }
 
 /// Returns an error if the vnode lacks its data: it may have promised or accepted something that it no longer knows.
-fn check_votes(vnode: &Vnode) -> Result<(), ReplicaError> {
+fn check_votes(vnode: &Vnode, address: &KeyAddress) -> Result<(), ReplicaError> {
     if mistake::is_made(Mistake::VotesWithoutData) {
         return Ok(());
     }
-    vnode.serving().map(drop)
+    vnode.serves_key(address)
 }
 
 /// Returns an error for a round that is too far ahead, so that no single message can exhaust the rounds.

@@ -1,6 +1,6 @@
 //! The runs that wrote a database's log, and where each ended: what a position in the log is checked against.
 //!
-//! A node names its log position in its messages, and the others remember the latest. A database that does not contain
+//! A node names its log position in its replies, and the others remember the latest. A database that does not contain
 //! such a position has lost writes: it is an older copy. PostgreSQL's timeline history serves the same purpose.
 
 use bytes::Bytes;

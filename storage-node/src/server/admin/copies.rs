@@ -1,4 +1,5 @@
-//! The `Copies` service: lets backups read this node's copies, and write back what they hold.
+//! The `Copies` service: lets backups read this node's copies, and write back what they hold. It also lists and
+//! accepts what they have lost.
 //!
 //! As with requests of other nodes, nothing is read or written under a placement in which the partition had another
 //! owner. Reads are limited to the rate of moves, which is lowered in favour of clients.
@@ -6,14 +7,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_causality::KeyState;
+use annulus_causality::{KeyState, VnodeId};
 use annulus_cluster::moves::Direction;
 use annulus_cluster::overload::Throttle as _;
 use annulus_cluster::parts::NodeParts;
 use annulus_cluster::peer::wire;
+use annulus_cluster::rebuild::Loss;
 use annulus_proto::admin::v1 as pb;
 use annulus_proto::admin::v1::copies_server::Copies;
 use annulus_proto::model::{ErrorCode, FieldRefused, Key, KeyspaceName, RequestError};
+use annulus_replica::hash_tree::LEAVES;
 use annulus_replica::replica::{KeyAddress, Merge, ReplicaError, SlicesWanted, StoredState};
 use annulus_replica::storage::Sum;
 use annulus_replica::storage::key_encoding::Member;
@@ -23,6 +26,7 @@ use futures::stream::{self, StreamExt as _};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
+use uuid::Uuid;
 
 use super::Sources;
 
@@ -116,6 +120,14 @@ impl CopiesService {
         let placement = self.sources.node.placement.require()?;
         if !self.sources.node.replica.has_room_for_background() {
             return Err(ReplicaError::DiskFull.into());
+        }
+        if !asked.source_cluster_id.is_empty() {
+            let source = Uuid::parse_str(&asked.source_cluster_id);
+            let source = source.map_err(|_| not_a_uuid("source_cluster_id"))?;
+            self.sources
+                .agreement
+                .note_restore(source.to_string())
+                .await?;
         }
         let deadline = self.sources.now() + MERGED_WITHIN;
         let records = asked.records.into_iter();
@@ -211,6 +223,47 @@ impl Copies for CopiesService {
     ) -> Result<Response<pb::MergeStatesResponse>, Status> {
         let changed = self.merge_all(call.into_inner()).await?;
         Ok(Response::new(pb::MergeStatesResponse { changed }))
+    }
+
+    async fn list_losses(
+        &self,
+        _: Request<pb::ListLossesRequest>,
+    ) -> Result<Response<pb::ListLossesResponse>, Status> {
+        let losses = self.sources.repairs.losses().await?;
+        let losses = losses.into_iter().map(write_loss).collect();
+        Ok(Response::new(pb::ListLossesResponse { losses }))
+    }
+
+    async fn accept_loss(
+        &self,
+        call: Request<pb::AcceptLossRequest>,
+    ) -> Result<Response<pb::AcceptLossResponse>, Status> {
+        let asked = call.into_inner();
+        let vnode = (
+            wire::read_partition(asked.partition)?,
+            VnodeId(asked.vnode_id),
+        );
+        let gone: Result<_, _> = asked.gone_owners.iter().map(|id| id.parse()).collect();
+        let gone = gone.map_err(|_| not_a_uuid("gone_owners"))?;
+        let loss = self.sources.repairs.accept_loss(vnode, &gone).await?;
+        let loss = loss.map(write_loss);
+        Ok(Response::new(pb::AcceptLossResponse { loss }))
+    }
+}
+
+fn not_a_uuid(field: &'static str) -> FieldRefused {
+    FieldRefused::invalid(field, "must be a UUID in text form")
+}
+
+fn write_loss(loss: Loss) -> pb::Loss {
+    pb::Loss {
+        partition: loss.partition.0.into(),
+        vnode_id: loss.vnode.0,
+        share: loss.leaves.len() as f64 / f64::from(LEAVES),
+        silent_owners: loss.silent.iter().map(ToString::to_string).collect(),
+        doubtful_records: loss.doubtful,
+        doubtful_keys: loss.named.into_iter().map(write_record).collect(),
+        missing_records: loss.missing,
     }
 }
 

@@ -140,7 +140,7 @@ fn judge(request: &Request, sources: &Sources) -> Result<Caller, &'static str> {
         return Ok(Caller::User(user));
     }
     Err(if shows_keys(path) {
-        "this is for users who may read (to back up, or see hot keys) or write (to restore) in all keyspaces, such as \
+        "this is for users who may read (to back up, or see hot keys) or write (to restore, or accept a loss) in all keyspaces, such as \
          <cluster>-app"
     } else {
         "this is for the operator, who shows a certificate of the cluster"
@@ -184,8 +184,8 @@ fn right_everywhere(path: &str) -> Option<Right> {
         return Some(Right::Read);
     }
     match path.strip_prefix(COPIES)? {
-        "ReadSums" | "ReadStates" => Some(Right::Read),
-        "MergeStates" => Some(Right::Write),
+        "ReadSums" | "ReadStates" | "ListLosses" => Some(Right::Read),
+        "MergeStates" | "AcceptLoss" => Some(Right::Write),
         _ => None,
     }
 }

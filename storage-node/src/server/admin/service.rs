@@ -92,7 +92,7 @@ impl Admin for AdminService {
                 tree_keys: tree.keys,
                 comparisons: own.map(write_comparison).collect(),
                 serving: vnode.is_serving,
-                damaged: vnode.is_damaged,
+                damaged: vnode.is_damaged || vnode.has_unproven,
                 rebuilding: vnode.rebuilding.as_ref().map(write_rebuilding),
             });
         }

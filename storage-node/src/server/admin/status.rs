@@ -14,6 +14,7 @@ use annulus_cluster::moves::Moves;
 use annulus_cluster::parts::NodeParts;
 use annulus_cluster::peer::TonicTransport;
 use annulus_cluster::reaping::{ReapingReport, ReapingStatus, turn};
+use annulus_cluster::rebuild::Repairs;
 use annulus_cluster::slow_disk::DiskStanding;
 use annulus_proto::admin::v1::{
     self as pb, GetStatusResponse, HintBacklog, PeerStatus, ReapingBlock,
@@ -65,6 +66,7 @@ pub(crate) struct Sources {
     pub(crate) anti_entropy: AntiEntropy,
     pub(crate) reaping: ReapingStatus,
     pub(crate) moves: Moves,
+    pub(crate) repairs: Repairs,
     pub(crate) disks: DiskStanding,
     pub(crate) coordinator: Coordinator,
     pub(crate) consistency: Levels,

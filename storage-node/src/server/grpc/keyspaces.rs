@@ -93,7 +93,7 @@ fn check_manager(change: &Change) -> Result<(), FieldRefused> {
         Change::Create { manager, .. }
         | Change::Set { manager, .. }
         | Change::Delete { manager, .. } => manager,
-        Change::Voters => return Ok(()),
+        Change::Voters | Change::Histories(_) => return Ok(()),
     };
     if manager.starts_with(OF_OPERATOR) {
         let reason = "is a KVKeyspace, for which only the operator speaks: change that object";

@@ -161,7 +161,7 @@ static KINDS: [Kind; 34] = [
         severity: Severity::Warning,
         means: "Repair has made no progress for an hour with replicas that are damaged, or that no other owner is \
                 known to have: their other owners are down, full or damaged themselves.",
-        to_do: "Bring those back. Lose no further disk.",
+        to_do: "Bring those back, or see `annulus accept-loss`. Lose no further disk.",
     },
     Kind {
         id: "AnnulusCopiesNotCompared",
@@ -205,7 +205,7 @@ static KINDS: [Kind; 34] = [
         id: "AnnulusSiteBehind",
         severity: Severity::Warning,
         means: "Another site lacks writes: applications that fail over to it read stale data. It catches up by itself \
-                once it is reachable.",
+                once it is reachable, unless it is refused.",
         to_do: "The nodes' log says why it is not.",
     },
     Kind {

@@ -17,10 +17,13 @@ impl SimEngine {
         batch: &Batch,
         (from, to): (&Bytes, &Bytes),
     ) {
-        let ends_identity = |change: &Change| matches!(change, Change::Delete(Space::Meta, _));
         let Some((partition, _)) = from.split_first_chunk() else {
             return;
         };
+        let partition = PartitionId(u16::from_be_bytes(*partition));
+        let record = joined_key(partition);
+        let ends_identity =
+            |change: &Change| matches!(change, Change::Delete(Space::Meta, key) if *key == record);
         if !batch.changes().iter().any(ends_identity) {
             return;
         }
@@ -41,8 +44,7 @@ impl SimEngine {
             Some((entry.key, state))
         });
         let had: Vec<_> = states.collect();
-        let partition = PartitionId(u16::from_be_bytes(*partition));
-        let joined = medium.live.get(Space::Meta, &joined_key(partition));
+        let joined = medium.live.get(Space::Meta, &record);
         let joined = joined.expect("memory does not fail");
         let joined = joined.and_then(|id| std::str::from_utf8(&id).ok()?.parse().ok());
         self.disk.0.observer.erased(&Erased {

@@ -6,8 +6,9 @@ use std::time::Duration;
 use annulus_cluster::antientropy::Settings;
 use annulus_cluster::components::ComponentSettings;
 use annulus_cluster::moves::MoveOptions;
-use annulus_cluster::rebuild::RebuildOptions;
+use annulus_cluster::rebuild::{Loss, RebuildOptions};
 use annulus_cluster::slow_disk::SlowDiskRules;
+use annulus_proto::model::RequestError;
 use annulus_ring::NodeId;
 
 use super::SimNode;
@@ -68,6 +69,22 @@ impl SimNode {
             reaping: reclaiming::pace(self.anti_entropy.is_some()),
             ..defaults
         }
+    }
+
+    /// Accepts all losses of the node, as a person does who knows that the silent owners are gone. Returns them.
+    pub async fn accept_losses(&self) -> Result<Vec<Loss>, RequestError> {
+        let running = self.running.lock().clone();
+        let repairs = running.expect("the node runs").components.repairs;
+        let mut accepted = Vec::new();
+        for loss in repairs.losses().await? {
+            let gone = loss.silent.into_iter().collect();
+            accepted.extend(
+                repairs
+                    .accept_loss((loss.partition, loss.vnode), &gone)
+                    .await?,
+            );
+        }
+        Ok(accepted)
     }
 
     /// Returns whether the node considers its own disk slow.

@@ -86,7 +86,11 @@ fn call_with(group: &mut Group, name: &Name, state: &KeyState) -> Result<MergeRe
         key: name.1.to_bytes(),
     });
     let state = state.encode();
-    call.states.push(RecordState { record, state });
+    call.states.push(RecordState {
+        record,
+        state,
+        donor: None,
+    });
     Ok(call)
 }
 

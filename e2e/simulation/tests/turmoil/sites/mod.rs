@@ -11,9 +11,11 @@
 //! | [`deletes`] | the same for the removal of tombstones |
 //! | [`joining`] | the same for a site that joins |
 //! | [`restored`] | the same for a site whose disks are all set back |
+//! | [`histories`] | the same for a site that may hold keys whose deletion the other has forgotten |
 
 mod deletes;
 pub(crate) mod group;
+mod histories;
 mod joining;
 mod promises;
 mod restored;

@@ -14,15 +14,15 @@ use crate::copies::{self, Copy};
 /// Time for which the calls between sites are watched once all is equal.
 const WATCHED: Duration = Duration::from_secs(5);
 
-/// Most bytes that a node sends to another site in that time: its pings, and its question which keyspaces are shared.
-const AT_REST_BYTES: usize = 1_000;
+/// Most bytes that a node sends to another site in that time: its pings, and the histories of its keyspaces.
+const AT_REST_BYTES: usize = 3_000;
 
 /// A key with its keyspace.
 pub(super) type Name = (KeyspaceName, Key);
 
 impl Group {
     /// Returns the copies of a key that its owners at a site hold.
-    fn copies_at(&self, site: &Site, (space, key): &Name) -> Vec<Copy> {
+    pub(super) fn copies_at(&self, site: &Site, (space, key): &Name) -> Vec<Copy> {
         let (owners, stored) = site.locate(space, key);
         let copies = owners.into_iter().map(|at| {
             let node = id_of(u16::try_from(at + 1).expect("a few nodes"));

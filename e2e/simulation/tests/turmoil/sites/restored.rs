@@ -2,27 +2,45 @@
 
 use std::time::Duration;
 
-use annulus_node::simulation::{Mistake, SimDisk};
+use annulus_node::simulation::Mistake;
 use annulus_proto::model::Key;
 
 use super::group::Group;
 use super::scenarios::{LATER, SOON, become_equal, check, keys, name, write};
 use super::site::{Shape, THREE};
 use crate::broken::Broken;
+use crate::turmoil::machine::Machine;
 
 /// Position of the first node of the second site.
 const THERE: usize = 3;
 
-/// Kills all nodes of the second site, does something to each disk, and starts them again.
-fn restart_all(group: &mut Group, mut meanwhile: impl FnMut(&SimDisk)) -> Result<(), Broken> {
-    let machines = group.sites[1].machines.clone();
+/// Kills all nodes of a site, does something to each machine, and starts them again.
+pub(super) fn restart_all(
+    group: &mut Group,
+    site: usize,
+    mut meanwhile: impl FnMut(&Machine),
+) -> Result<(), Broken> {
+    let machines = group.sites[site].machines.clone();
     machines.clone().for_each(|at| group.world.kill(at));
     group.wait(SOON)?;
     for at in machines {
-        meanwhile(group.world.machines()[at].disk());
+        meanwhile(&group.world.machines()[at]);
         group.world.start(at);
     }
     group.wait(2 * SOON)
+}
+
+/// Restarts the second site, and returns a function that takes its disks back to that moment.
+pub(super) fn take_snapshots(group: &mut Group) -> Result<impl FnMut(&Machine) + use<>, Broken> {
+    let mut snapshots = Vec::new();
+    restart_all(group, 1, |it| {
+        snapshots.push((it.disk().snapshot(), it.files().read_keyspaces()));
+    })?;
+    Ok(move |machine: &Machine| {
+        let (disk, keyspaces) = snapshots.remove(0);
+        machine.disk().restore(disk);
+        machine.files().write_keyspaces(keyspaces);
+    })
 }
 
 /// Checks that all owners at all sites have both values of each key.
@@ -38,14 +56,13 @@ fn have_both(group: &Group, keys: &[Key]) -> Result<(), Broken> {
 
 fn set_back(group: &mut Group) -> Result<(), Broken> {
     let (keys, apart) = (keys(40, 1), Duration::from_millis(10));
-    let mut snapshots = Vec::new();
-    restart_all(group, |disk| snapshots.push(disk.snapshot()))?;
+    let go_back = take_snapshots(group)?;
     write(group, THERE, (&keys, "forgotten"), apart)?;
     become_equal(group, &keys, LATER)?;
     // The first site has compared all that it had to.
     group.wait(LATER / 2)?;
     group.cut_off(1);
-    restart_all(group, |disk| disk.restore(snapshots.remove(0)))?;
+    restart_all(group, 1, go_back)?;
     let twice = &keys[..20];
     write(group, THERE, (twice, "later"), apart)?;
     group.connect();

@@ -106,32 +106,16 @@ fn a_second_lost_disk_that_moves_wait_for_has_to_be_named() {
 }
 
 #[test]
-fn a_partition_whose_owners_are_all_destroyed_stays_with_them_and_holds_up_no_other() {
+fn a_partition_whose_owners_are_all_destroyed_gets_new_ones() {
     let mut world = World::new(6, 1);
     let first = world.ring.partitions().ids().next().unwrap();
     let lost: BTreeSet<NodeId> = world.ring.owner_ids(first).collect();
-    let partitions = world.ring.partitions().ids();
-    let (doomed, others): (Vec<_>, Vec<_>) =
-        partitions.partition(|it| world.ring.owner_ids(*it).all(|id| lost.contains(&id)));
     for node in 0..6 {
         if lost.contains(&world.disk(node).id) {
             destroy(&mut world, node);
             restart(&mut world, node);
         }
     }
-    let restore_others = |world: &mut World| {
-        let are_restored = (0..MAX_ROUNDS).any(|_| {
-            world.round(usize::MAX);
-            assert!(doomed.iter().all(|it| world.ring.move_of(*it).is_none()));
-            let mut owners = others.iter().flat_map(|it| world.ring.owner_ids(*it));
-            owners.all(|id| !world.destroyed.contains(&id)) && world.ring.moves().is_empty()
-        });
-        assert!(are_restored, "{:#?}", world.plan());
-    };
-    restore_others(&mut world);
-    destroy(&mut world, 0);
-    restart(&mut world, 0);
-    restore_others(&mut world);
-    let waits = world.moving().waits;
-    assert!(waits[0].contains("their data is lost"), "{waits:#?}");
+    world.settle();
+    world.is_as_desired();
 }

@@ -57,6 +57,7 @@ pub(super) async fn compared(
         peers: &node.parts.peers,
         throttle: &spent,
         metrics: &AntiEntropyMetrics::default(),
+        left_out: None,
     };
     let outcome = comparison.run(0, |_, _| {}, (limit, Duration::ZERO)).await;
     (outcome.unwrap(), spent.0.into_inner())

@@ -1,4 +1,4 @@
-//! A key whose copies are too large to be merged holds up a filling, until a client replaces some of its values.
+//! A key whose copies are too large to be merged holds up no rebuild and no move.
 
 use std::time::Duration;
 
@@ -6,6 +6,7 @@ use annulus_causality::{
     ConflictPolicy, Content, HlcStamp, NewWrite, VersionVector, VnodeClock, VnodeId,
 };
 use annulus_replica::clock::{Clock as _, SystemClock};
+use annulus_replica::replica::VnodeStatus;
 use annulus_ring::Stage;
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
@@ -52,7 +53,7 @@ async fn until<T>(mut look: impl FnMut() -> Option<T>) -> T {
 }
 
 #[tokio::test]
-async fn a_rebuild_waits_until_the_values_of_one_copy_are_replaced_and_loses_no_other() {
+async fn a_rebuild_ends_without_the_key_and_gets_it_once_some_values_are_replaced() {
     let cluster = Cluster::start(3).await;
     let [rebuilt, one, other] = &cluster.nodes[..] else {
         panic!("the cluster has three nodes");
@@ -61,14 +62,9 @@ async fn a_rebuild_waits_until_the_values_of_one_copy_are_replaced_and_loses_no_
     give(other, [3, 4]).await;
     let (partition, _) = cluster.placement(1).locate("kv", b"k");
     rebuilt.replica.assume_damaged(partition);
-    // One owner is read, and the other one twice.
-    let mut bytes = 0;
-    until(|| {
-        bytes += cluster.take_traffic().1;
-        (bytes > 6 * LARGE_BYTES).then_some(())
-    })
-    .await;
-    assert!(rebuilt.replica.has_unsound());
+    let serves_the_rest = |it: &VnodeStatus| it.is_serving && it.has_unproven;
+    until(|| rebuilt.replica.vnode(partition).filter(serves_the_rest)).await;
+    assert_eq!(rebuilt.replica.unproven(partition).unwrap().len(), 1);
     assert!(one.get(&ask()).await.is_err(), "no quorum can hold it all");
 
     let seen = one.get(&ask().r("one")).await.unwrap().state.context();
@@ -79,19 +75,20 @@ async fn a_rebuild_waits_until_the_values_of_one_copy_are_replaced_and_loses_no_
 }
 
 #[tokio::test]
-async fn a_filling_names_the_key_that_holds_it_up() {
+async fn a_move_ends_without_the_key() {
     let mut operator = Operator::start().await;
     operator.walk_on(Stage::Prepare).await;
     operator.walk_on(Stage::Dual).await;
     let leaver = operator.cluster.owners(&ask()).0[0];
     give(operator.node(leaver), [1, 2]).await;
     give(operator.node(operator.joiner), [3, 4]).await;
-    operator.enter(Some(Stage::Stream)).await;
-    let moves = &operator.node(operator.joiner).components.moves;
-    let obstacle = until(|| {
-        let obstacle = moves.report().pop()?.obstacle?;
-        obstacle.contains("concurrent values").then_some(obstacle)
-    })
-    .await;
-    assert!(obstacle.contains("key k of keyspace kv"), "{obstacle}");
+    for stage in [Stage::Stream, Stage::Verify] {
+        operator.walk_on(stage).await;
+    }
+    let (partition, _) = operator.cluster.placement(1).locate("kv", b"k");
+    let joined = &operator.node(operator.joiner).replica;
+    assert_eq!(joined.unproven(partition).unwrap().len(), 1);
+    for stage in [Stage::ReadNew, Stage::Commit, Stage::Cleanup] {
+        operator.walk_on(stage).await;
+    }
 }

@@ -456,12 +456,8 @@ async fn a_stand_in_that_was_taken_out_of_the_ring_brings_nothing_back() {
     }
     cluster.heal();
     stand_in.run(Job::HintDelivery);
-    tokio::time::sleep(Duration::from_secs(3)).await; // paced: nothing may arrive
+    until("it is dropped", async || stand_in.hints_pending() == 0).await;
     assert_eq!(first.values(&ask.r("all")).await, [""; 0]);
-    assert!(
-        stand_in.hints_pending() > 0,
-        "it stays for people to look at"
-    );
 }
 
 #[tokio::test]

@@ -2,7 +2,6 @@
 
 use crate::components::Job;
 use annulus_proto::model::{ErrorCode, KeyspaceName, Outcome};
-use annulus_replica::clock::{Clock as _, SystemClock};
 use annulus_replica::keyspace::change::{Change, Ring};
 use annulus_replica::keyspace::document::Document;
 use annulus_replica::keyspace::{KeyspaceRules, Levels};
@@ -183,18 +182,12 @@ async fn hints_of_a_deleted_keyspace_do_not_wait_for_their_target() {
 }
 
 #[tokio::test]
-async fn a_hint_that_is_no_longer_allowed_goes_if_its_target_has_the_write() {
+async fn an_old_hint_is_delivered_if_no_later_tombstone_was_removed() {
     let cluster = Cluster::start_forgetful(5).await;
     with_carts(&cluster, true);
     let (ask, owners, others) = stood_in_for(&cluster).await;
     with_carts(&cluster, false);
-    let state = cluster.nodes[owners[0]].copy(&ask).await.unwrap();
-    cluster.nodes[owners[2]].merge(&ask, &state).await;
-    let written_ms = state.max_stamp().unwrap().ms();
-    until("the write is old", async || {
-        SystemClock.wall_ms() > written_ms
-    })
-    .await;
     cluster.heal();
     until("it is gone", async || sloppy_kept(&cluster, &others) == 0).await;
+    assert!(cluster.nodes[owners[2]].copy(&ask).await.is_some());
 }

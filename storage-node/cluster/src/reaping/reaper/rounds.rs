@@ -1,7 +1,11 @@
 //! Takes the tombstones that a scan has gathered through the two phases: all owners confirm them, and later remove them.
 
+use std::sync::Arc;
+
+use annulus_replica::keyspace::Keyspace;
 use annulus_replica::metrics::gauged;
 use annulus_ring::Placement;
+use itertools::Itertools as _;
 use tokio::time::sleep_until;
 
 use super::{Reaper, Scan};
@@ -51,6 +55,9 @@ impl Reaper {
     ) -> Result<(), Blocked> {
         let placement = scan.placement.clone();
         let named: Vec<_> = gathered.iter().map(Candidate::named).collect();
+        let names = named.iter().map(|it| &it.keyspace).unique();
+        let keyspaces = names.filter_map(|name| self.parts.keyspaces.get(name).ok());
+        let keyspaces: Vec<_> = keyspaces.collect();
         let answers = self.owners(&placement).ask_all(&scan.owners, &named).await;
         let found = confirm(named.len(), &answers)?;
         for (place, node) in &found.damaged {
@@ -82,8 +89,17 @@ impl Reaper {
                 }
             }
         }
-        self.rounds.push(own);
-        self.rounds.push(with_sites);
+        for round in [own, with_sites] {
+            let is_in_round = |it: &&Arc<Keyspace>| {
+                round
+                    .tombstones
+                    .iter()
+                    .any(|named| named.keyspace == it.name)
+            };
+            let theirs: Vec<_> = keyspaces.iter().filter(is_in_round).cloned().collect();
+            self.record_removal(&placement, theirs).await?;
+            self.rounds.push(round);
+        }
         self.metrics.waiting.set(gauged(self.rounds.bytes() as u64));
         Ok(())
     }

@@ -61,7 +61,7 @@ impl Replica {
         wanted: HeadsWanted,
     ) -> Result<StatesPage, ReplicaError> {
         let vnode = self.shared.vnode(partition)?;
-        let since = vnode.readable()?;
+        let since = vnode.all_readable()?;
         let _turn = self.shared.listings.acquire().await; // never closed
         let pattern = KeyPattern::new(&wanted.keyspace, &wanted.prefix);
         let (mut states, mut last) = (Vec::new(), wanted.after);
@@ -90,9 +90,7 @@ impl Replica {
             serving: true,
             states,
             last,
-            copy_bytes: 0,
-            began_empty: false,
-            promised_below: 0,
+            ..StatesPage::default()
         })
     }
 }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::{Replica, patiently};
 use crate::replica::committer::Committer;
 use crate::replica::error::ReplicaError;
+use crate::replica::horizons::Horizons;
 use crate::replica::operation::{StatesPage, StoredState, UnsoundVnode};
 use crate::replica::queued::Group;
 use crate::replica::rebuilding::{Origin, Rebuilding};
@@ -44,6 +45,8 @@ impl Replica {
     ) -> Result<StatesPage, ReplicaError> {
         let vnode = self.shared.vnode(partition)?;
         let condition = VnodeCondition::of(&vnode, older)?;
+        // Before the states: a leaf may be proven by what is merged after they are read.
+        let unproven = vnode.unproven();
         let limit = ScanLimit {
             entries: STATES_PAGE_ENTRIES,
             bytes,
@@ -75,7 +78,33 @@ impl Replica {
             copy_bytes,
             began_empty,
             promised_below: 0,
+            unproven,
+            horizons: vnode.horizons.lock().clone(),
         })
+    }
+
+    /// Returns the states that a vnode holds after a stored key, each with its stored key, even while it is filled. They
+    /// show what the vnode has, but not what it lacks. `bytes`: approximate limit on their size.
+    pub async fn states_so_far(
+        &self,
+        partition: PartitionId,
+        after: Bytes,
+        bytes: usize,
+    ) -> Result<Vec<(Bytes, StoredState)>, ReplicaError> {
+        let vnode = self.shared.vnode(partition)?;
+        let limit = ScanLimit {
+            entries: STATES_PAGE_ENTRIES,
+            bytes,
+        };
+        let after = Some(after).filter(|after| !after.is_empty());
+        let found = self.scan(&vnode, after, limit, |_, found| found).await?;
+        let read = |entry: &Entry| Ok((entry.key.clone(), self.stored_state(&vnode, entry)?));
+        found.iter().map(read).collect()
+    }
+
+    /// Returns the horizons of a vnode's own data, without those of the sources that it is being filled from.
+    pub fn horizons_so_far(&self, partition: PartitionId) -> Result<Horizons, ReplicaError> {
+        Ok(self.shared.vnode(partition)?.horizons.lock().clone())
     }
 
     /// Estimates the size of a partition's data from its share of the keys, in bytes; 0: not known.
@@ -228,7 +257,7 @@ impl Replica {
             .await
     }
 
-    async fn change(
+    pub(in crate::replica) async fn change(
         &self,
         partition: PartitionId,
         incarnation: u64,

@@ -43,6 +43,7 @@ pub struct SlicesPage {
 impl Replica {
     /// Returns the checksums of all slices of a vnode, in ascending order.
     pub async fn slice_sums(&self, partition: PartitionId) -> Result<Vec<Sum>, ReplicaError> {
+        self.shared.vnode(partition)?.all_readable()?;
         let level_one = (1..65).filter_map(Block::new);
         let blocks = self.tree_blocks(partition, level_one.collect()).await?;
         let slots = |block: &SumBlock| (0..SLOTS).map(|slot| block.at(slot)).collect::<Vec<_>>();
@@ -57,7 +58,7 @@ impl Replica {
         wanted: SlicesWanted,
     ) -> Result<SlicesPage, ReplicaError> {
         let vnode = self.shared.vnode(partition)?;
-        let since = vnode.readable()?;
+        let since = vnode.all_readable()?;
         let Some(range) = wanted.range(partitions, partition) else {
             return Ok(SlicesPage::default());
         };

@@ -170,7 +170,7 @@ impl Replica {
         readable: bool,
     ) -> Result<Crowd, ReplicaError> {
         let vnode = self.shared.vnode(address.partition())?;
-        let since = vnode.readable()?;
+        let since = vnode.key_readable(address)?;
         let own = self.load(address).await?;
         // A count forgets what its cut covers. So a node that can't tell the time takes nothing for expired.
         let now_ms = self.shared.clock.known_ms().unwrap_or(0);
@@ -232,7 +232,7 @@ impl Replica {
         wanted: MembersWanted,
     ) -> Result<MembersPage, ReplicaError> {
         let vnode = self.shared.vnode(address.partition())?;
-        let since = vnode.readable()?;
+        let since = vnode.key_readable(address)?;
         let (list, is_back) = (address.stored(), wanted.backwards);
         let direction = wanted.direction();
         let from_end = wanted.kind == Kind::List && wanted.after.is_none();

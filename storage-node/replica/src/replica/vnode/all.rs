@@ -16,6 +16,7 @@ use crate::replica::operation::{HeldPartition, VnodeStatus};
 use crate::replica::rebuilding::{Origin, Rebuilding};
 use crate::replica::stage::{self, DatabaseCondition, NewVnode};
 use crate::replica::vnode_record::{self, VNODES, decode_record, lease_all, put_record};
+use crate::replica::{horizons, unproven};
 use crate::storage::{Batch, Engine, EngineError};
 use crate::watched::Watched;
 
@@ -85,8 +86,11 @@ impl Vnodes {
             };
             (partition, Vnode::new(found, clock, node.clone()))
         });
+        let vnodes: BTreeMap<_, _> = vnodes.collect();
+        unproven::load(engine, &vnodes)?;
+        horizons::load(engine, &vnodes)?;
         Ok(Self {
-            by_partition: RwLock::new(vnodes.collect()),
+            by_partition: RwLock::new(vnodes),
             changing: Mutex::new(Wanted {
                 held: Vec::new(),
                 epoch: None,
@@ -253,8 +257,7 @@ impl Vnodes {
         if self.ended_tenure(partition) != Some(tenure) {
             return Ok(false);
         }
-        let vnode = self.by_partition.read().get(&partition).cloned();
-        if let Some(vnode) = vnode {
+        if let Some(vnode) = self.on_disk(partition) {
             let mut is_erased = vnode.is_erased.lock();
             stage::erase(engine, partition)?;
             *is_erased = true;
@@ -270,13 +273,17 @@ impl Vnodes {
         Ok(true)
     }
 
+    /// Returns a vnode, held or not.
+    pub(in crate::replica) fn on_disk(&self, partition: PartitionId) -> Option<Arc<Vnode>> {
+        self.by_partition.read().get(&partition).cloned()
+    }
+
     /// Returns a vnode that is owned, or an error.
     pub(in crate::replica) fn get(
         &self,
         partition: PartitionId,
     ) -> Result<Arc<Vnode>, ReplicaError> {
-        let found = self.by_partition.read().get(&partition).cloned();
-        let owned = found.filter(|vnode| vnode.is_owned());
+        let owned = self.on_disk(partition).filter(|vnode| vnode.is_owned());
         owned.ok_or(ReplicaError::NotOwner {
             partition,
             applied: false,
@@ -322,6 +329,7 @@ fn status(vnode: &Vnode) -> VnodeStatus {
         epochs_left: u32::MAX - record.next_key_epoch,
         is_serving: vnode.serving().is_ok(),
         is_damaged: vnode.is_damaged(),
+        has_unproven: vnode.has_unproven(),
         rebuilding: vnode.rebuilding(),
     }
 }

@@ -11,6 +11,7 @@
 //!
 //! Invariant: a vnode that is being filled does not answer, until [`VnodeState::serve`] says that it is complete.
 
+use crate::hash_tree::Leaves;
 use crate::replica::rebuilding::Rebuilding;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,6 +41,8 @@ pub(super) struct VnodeState {
     incarnation: u64,
     phase: Phase,
     damage: Damage,
+    /// The leaves in which the vnode may lack acknowledged writes, although it serves the others.
+    pub(super) unproven: Leaves,
 }
 
 impl VnodeState {
@@ -49,6 +52,7 @@ impl VnodeState {
             incarnation: 1,
             phase: rebuilding.map_or(Phase::Serving, Phase::Filling),
             damage: Damage::None,
+            unproven: Leaves::new(),
         }
     }
 
@@ -104,6 +108,7 @@ impl VnodeState {
     pub(super) fn renew(&mut self) {
         self.incarnation += 1;
         self.damage = Damage::None;
+        self.unproven.clear();
     }
 }
 
