@@ -21,7 +21,8 @@ fn the_ring_serves_what_is_left_once_a_person_accepts_the_loss() {
         let listed = ring.annulus(3, &["accept-loss", "--dry-run", "-o", "json"]);
         (listed.code == 0).then(|| listed.json()["losses"].as_array().unwrap().clone())
     };
-    ring.annulus(3, &["put", "k", "v", "-w", "all"]).ok();
+    ring.annulus(3, &["put", "k", "v", "--write-consistency", "all"])
+        .ok();
     assert_eq!(listed(&ring), Some(Vec::new()));
     assert_eq!(ring.stop(), 0);
     for node in [1, 2] {

@@ -210,7 +210,7 @@ fn values_beside_a_late_first_try(mistake: Option<Mistake>) -> Vec<Bytes> {
         };
         for to in [other, third] {
             let network = arena.cluster.network();
-            network.set_way(failed.id(), to.id(), Way::Lossy(1_000));
+            network.set_way(failed.id(), to.id(), Way::Cut);
         }
         let first = failed.put(&space, &key, "first".into(), &named).await;
         assert_eq!(first.unwrap_err().outcome, Outcome::Unknown);
@@ -230,6 +230,7 @@ fn values_beside_a_late_first_try(mistake: Option<Mistake>) -> Vec<Bytes> {
             }
             let terms = Terms {
                 context: read(other).await.context(),
+                request_id: Some(RequestId::dated(8, round as u64)),
                 ..replaced::terms()
             };
             other
