@@ -26,6 +26,7 @@ mod list;
 mod marks;
 mod place;
 mod progress;
+mod providers;
 mod restore;
 mod rewrite;
 mod verify;

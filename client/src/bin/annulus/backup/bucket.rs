@@ -1,50 +1,20 @@
-//! Backups in an S3 bucket, of any provider that supports the protocol.
+//! Backups in a bucket of an object store.
 
-use std::env;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use annulus_backup::{Files, Found};
 use annulus_proto::root_cause;
-use annulus_tls::read_pem;
 use anyhow::anyhow;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use futures::future::LocalBoxFuture;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::path::Path;
-use object_store::prefix::PrefixStore;
-use object_store::{
-    BackoffConfig, Certificate, ClientConfigKey, ClientOptions, Error, ObjectMeta, ObjectStore,
-    ObjectStoreExt as _, RetryConfig,
-};
+use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt as _};
 
 use crate::clock;
 
-/// Timeout of one request; failed requests are retried.
-const TIMEOUT: &str = "5m";
-
-/// Retries of a failed request: for about a minute, as for nodes.
-const RETRIES: RetryConfig = RetryConfig {
-    backoff: BackoffConfig {
-        init_backoff: Duration::from_millis(500),
-        max_backoff: Duration::from_secs(2),
-        base: 2.0,
-    },
-    max_retries: 50,
-    // Longer than `TIMEOUT`, or a request that hangs would never be retried. Its signature lasts for 15 minutes.
-    retry_timeout: Duration::from_mins(6),
-};
-
-/// Environment variable with the bucket's region, which counts before `AWS_REGION`.
-///
-/// EKS sets `AWS_REGION` of a pod with a role to the cluster's region, and that replaces the value from a Secret.
-const REGION: &str = "ANNULUS_BACKUP_REGION";
-
-/// Environment variable with further authorities to trust: the name of a file, or its contents.
-const AUTHORITIES: &str = "AWS_CA_BUNDLE";
-
-/// A place for backups in an S3 bucket.
+/// A place for backups in a bucket.
 #[derive(Debug, Clone)]
 pub(super) struct Bucket(pub(super) Arc<dyn ObjectStore>);
 
@@ -103,86 +73,6 @@ impl Files for Bucket {
             }
         })
     }
-}
-
-impl Bucket {
-    /// Opens `bucket` or `bucket/prefix`. Endpoint and credentials come from the usual environment variables of S3
-    /// clients.
-    pub(super) fn open(place: &str) -> Result<Self, String> {
-        let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
-        if bucket.is_empty() {
-            return Err("names no bucket; write it as s3://bucket/prefix".to_owned());
-        }
-        let timeout = AmazonS3ConfigKey::Client(ClientConfigKey::Timeout);
-        let settings = from_environment()?
-            .with_bucket_name(bucket)
-            .with_config(timeout, TIMEOUT)
-            .with_disable_bulk_delete(true) // files are removed one by one, and not all stores know the other request
-            .with_allow_http(true); // whoever gives such an endpoint means it
-        // Credentials keep the library's few retries, or whoever has forgotten the keys would wait for minutes.
-        let bucket = settings.clone().build().and_then(|impatient| {
-            let settings = settings.with_credentials(impatient.credentials().clone());
-            settings.with_retry(RETRIES).build()
-        });
-        let bucket = bucket.map_err(|error| error.to_string())?;
-        Ok(Self(Arc::new(PrefixStore::new(bucket, prefix))))
-    }
-}
-
-/// Returns the settings in the environment.
-///
-/// The library's own way takes values as they are, and panics later at those that don't fit into a request.
-fn from_environment() -> Result<AmazonS3Builder, String> {
-    use AmazonS3ConfigKey::{Endpoint, S3Endpoint, StsEndpoint};
-
-    let mut builder = AmazonS3Builder::new().with_client_options(trusting()?);
-    let names = env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    for name in names.filter(|name| name.starts_with("AWS_")) {
-        let key = name.to_ascii_lowercase().parse::<AmazonS3ConfigKey>();
-        let (Ok(key), Some(value)) = (key, variable(&name)) else {
-            continue;
-        };
-        if matches!(key, Endpoint | S3Endpoint | StsEndpoint) && !is_endpoint(&value) {
-            return Err(format!(
-                "{name} is not an address; write it as https://s3.example, without credentials"
-            ));
-        }
-        builder = builder.with_config(key, value);
-    }
-    if let Some(region) = variable(REGION) {
-        builder = builder.with_region(region);
-    }
-    Ok(builder)
-}
-
-/// Returns options that trust the authorities in [`AUTHORITIES`], beside those of the system.
-fn trusting() -> Result<ClientOptions, String> {
-    let options = ClientOptions::new();
-    let Some(given) = variable(AUTHORITIES) else {
-        return Ok(options);
-    };
-    let pem = read_pem(given).map_err(|error| format!("{AUTHORITIES}: {error}"))?;
-    let found = Certificate::from_pem_bundle(&pem).unwrap_or_default();
-    if found.is_empty() {
-        return Err(format!("{AUTHORITIES} has no certificates in PEM"));
-    }
-    Ok(found
-        .into_iter()
-        .fold(options, ClientOptions::with_root_certificate))
-}
-
-/// Returns an environment variable, unless it is empty. A Secret that is made of files has line breaks, which are cut off.
-fn variable(name: &str) -> Option<String> {
-    let value = env::var(name).ok()?.trim().to_owned();
-    (!value.is_empty()).then_some(value)
-}
-
-/// Returns whether the text is an address for both of the parsers that requests pass, and has no password: errors
-/// would show it.
-fn is_endpoint(text: &str) -> bool {
-    let is_http =
-        |url: reqwest::Url| matches!(url.scheme(), "http" | "https") && url.password().is_none();
-    text.parse::<hyper::Uri>().is_ok() && reqwest::Url::parse(text).is_ok_and(is_http)
 }
 
 /// Returns the error of doing something with a file or a folder.

@@ -92,6 +92,8 @@ impl Create {
 #[derive(Serialize)]
 struct Answer {
     id: String,
+    /// The absolute path of the folder, or the URL.
+    place: String,
     cluster_id: String,
     keys: u64,
     bytes: u64,
@@ -137,11 +139,16 @@ pub(super) async fn run(
         }
         None => Removed::default(),
     };
-    tell(format, &manifest, left_out, removed);
+    tell(format, (&manifest, &command.place), left_out, removed);
     Ok(Exit::Done)
 }
 
-fn tell(format: Format, manifest: &Manifest, left_out: Vec<String>, removed: Removed) {
+fn tell(
+    format: Format,
+    (manifest, place): (&Manifest, &Place),
+    left_out: Vec<String>,
+    removed: Removed,
+) {
     if !left_out.is_empty() {
         say!(
             "hint: {} did not answer all the time: writes that no other node had acknowledged may be missing",
@@ -156,6 +163,7 @@ fn tell(format: Format, manifest: &Manifest, left_out: Vec<String>, removed: Rem
     let took = Duration::from_millis(manifest.ended_ms.saturating_sub(manifest.began_ms));
     let answer = Answer {
         id: manifest.id.clone(),
+        place: place.name().to_owned(),
         cluster_id: manifest.cluster.id.to_string(),
         keys: manifest.all_keys(),
         bytes: manifest.bytes,
@@ -171,11 +179,12 @@ fn tell(format: Format, manifest: &Manifest, left_out: Vec<String>, removed: Rem
         let encrypted = answer.key.as_ref().map_or("", |_| "; encrypted");
         let verified = if answer.verified { "; verified" } else { "" };
         format!(
-            "{}: {} keys, {}, of which {} are new{encrypted}{verified}",
+            "{}: {} keys, {}, of which {} are new{encrypted}{verified}; in {}",
             answer.id,
             text::show_count(answer.keys, true),
             text::show_bytes(answer.bytes),
             text::show_bytes(answer.new_bytes),
+            answer.place,
         )
     });
 }

@@ -4,19 +4,22 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use annulus_backup::{Files, Keys, Store, VARIABLE};
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow, ensure};
 use clap::ValueHint;
+use object_store::path::Path;
+use object_store::prefix::PrefixStore;
 
 use super::bucket::Bucket;
 use super::folder::Folder;
+use super::providers::{self, Provider};
 use crate::exit::UsageError;
 
 /// Where backups are, and their encryption keys.
 #[derive(Debug, clap::Args)]
 pub(super) struct Place {
-    /// Where the backups are: a folder, or s3://bucket/prefix.
+    /// Where the backups are: a folder, s3://bucket/prefix, gs://bucket/prefix or az://container/prefix.
     #[arg(value_name = "PLACE", value_parser = parse, value_hint = ValueHint::DirPath)]
-    place: Arc<dyn Files>,
+    place: Location,
 
     /// A file with the key that backups are encrypted with, such as `openssl rand -base64 32` writes. By default
     /// $ANNULUS_BACKUP_KEY holds it; without either, backups are not encrypted. Earlier keys may follow after commas,
@@ -25,7 +28,20 @@ pub(super) struct Place {
     key_file: Option<PathBuf>,
 }
 
+/// A folder or a bucket.
+#[derive(Debug, Clone)]
+struct Location {
+    /// The absolute path, or the URL.
+    name: String,
+    files: Arc<dyn Files>,
+}
+
 impl Place {
+    /// Returns the place in a form that is the same from any working directory.
+    pub(super) fn name(&self) -> &str {
+        &self.place.name
+    }
+
     /// Reads the keys, and returns the store.
     pub(super) fn open(&self) -> anyhow::Result<Store> {
         let given = match &self.key_file {
@@ -44,28 +60,61 @@ impl Place {
             })
         });
         let keys = keys.transpose()?.unwrap_or_default();
-        Ok(Store::new(self.place.clone(), keys))
+        Ok(Store::new(self.place.files.clone(), keys))
     }
 
     /// Opens a place that has to exist, so that a mistyped folder does not look like one without backups.
     pub(super) async fn open_existing(&self) -> anyhow::Result<Store> {
         let store = self.open()?;
-        self.place.check_exists().await?;
+        self.place.files.check_exists().await?;
         Ok(store)
     }
 }
 
-/// Parses a place: a folder, `file:///folder` or `s3://bucket/prefix`.
-fn parse(text: &str) -> Result<Arc<dyn Files>, String> {
-    if let Some(bucket) = text.strip_prefix("s3://") {
-        return Ok(Arc::new(Bucket::open(bucket)?));
-    }
-    let path = text.strip_prefix("file://").unwrap_or(text);
-    if path.is_empty() || path.contains("://") {
-        let forms = "/mnt/backups, file:///mnt/backups or s3://bucket/prefix";
-        return Err(format!("is not a backup location; write it as {forms}"));
-    }
-    Ok(Arc::new(Folder(path.into())))
+/// Parses a place. What is neither a known store nor plainly a folder is refused: a backup in a folder of a container
+/// would end with the container.
+fn parse(text: &str) -> Result<Location, String> {
+    let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
+    let scheme = scheme.to_ascii_lowercase();
+    let location = match providers::of_scheme(&scheme) {
+        Some(provider) => bucket(provider, &scheme, rest),
+        None if scheme == "file" && rest.starts_with('/') => folder(rest),
+        None if rest == text && is_plain(text) => folder(text),
+        None => Err(anyhow!(
+            "is not a backup location; write it as /mnt/backups, ./backups, s3://bucket/prefix, gs://bucket/prefix or \
+             az://container/prefix"
+        )),
+    };
+    location.map_err(|error| format!("{error:#}"))
+}
+
+/// Whether a text can only be meant as a folder. Any name is one after `./`.
+fn is_plain(path: &str) -> bool {
+    let first = path.split('/').next().unwrap_or_default();
+    let is_ordinary = |it: char| it.is_alphanumeric() || " ._-+".contains(it);
+    let lacks_colon = !first.is_empty() && path[first.len()..].starts_with("//");
+    !path.is_empty() && path.trim() == path && first.chars().all(is_ordinary) && !lacks_colon
+}
+
+fn folder(path: &str) -> anyhow::Result<Location> {
+    Ok(Location {
+        name: std::path::absolute(path)?.display().to_string(),
+        files: Arc::new(Folder(path.into())),
+    })
+}
+
+fn bucket(open: Provider, scheme: &str, place: &str) -> anyhow::Result<Location> {
+    let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
+    let is_name = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
+    ensure!(
+        !bucket.is_empty() && bucket.chars().all(is_name) && prefix.trim() == prefix,
+        "names no bucket; write it as {scheme}://bucket/prefix"
+    );
+    let prefix = Path::parse(prefix).map_err(|error| anyhow!("has no valid prefix: {error}"))?;
+    Ok(Location {
+        name: format!("{scheme}://{bucket}/{prefix}"),
+        files: Arc::new(Bucket(Arc::new(PrefixStore::new(open(bucket)?, prefix)))),
+    })
 }
 
 #[cfg(test)]
@@ -74,7 +123,6 @@ mod tests {
 
     use bytes::Bytes;
     use object_store::memory::InMemory;
-    use object_store::prefix::PrefixStore;
 
     use super::*;
 
@@ -99,15 +147,57 @@ mod tests {
     async fn folders_and_buckets_keep_files_alike() {
         let dir = tempfile::tempdir().unwrap();
         let folder = format!("file://{}", dir.path().display());
-        keeps_files(parse(&folder).unwrap()).await;
+        keeps_files(parse(&folder).unwrap().files).await;
         let bucket = PrefixStore::new(InMemory::new(), "some/prefix");
         keeps_files(Arc::new(Bucket(Arc::new(bucket)))).await;
     }
 
     #[test]
     fn what_is_no_place_is_refused() {
-        for bad in ["", "file://", "s3://", "s4://bucket", "https://host/x"] {
+        let unknown = [
+            "",
+            "file://",
+            "file://host/x",
+            "s4://bucket",
+            "https://host/x",
+            "://x",
+        ];
+        let mistyped = [
+            "s3:/bucket/x",
+            "s3:bucket",
+            "s3//bucket",
+            "s3:\\\\bucket",
+            " s3://bucket",
+        ];
+        let unexpanded = [
+            "~/backups",
+            "$PLACE/x",
+            "\"/backups\"",
+            "me@host:backups",
+            "/backups\n",
+        ];
+        let buckets = [
+            "s3://",
+            "s3:///bucket",
+            "gs://key:secret@bucket",
+            "az://a b",
+            "s3://b/../x",
+        ];
+        for bad in [&unknown[..], &mistyped, &unexpanded, &buckets].concat() {
             assert!(parse(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn a_place_is_named_as_it_is_understood() {
+        let name = |text| parse(text).unwrap().name;
+        assert_eq!(name("S3://bucket/größe/~a/"), "s3://bucket/größe/~a");
+        assert_eq!(name("/mnt/2027-01-10T02:00"), "/mnt/2027-01-10T02:00");
+        let here = std::env::current_dir().unwrap();
+        assert_eq!(name("my backups"), format!("{}/my backups", here.display()));
+        assert_eq!(
+            name("./s3:/bucket"),
+            format!("{}/s3:/bucket", here.display())
+        );
     }
 }
