@@ -103,11 +103,11 @@ spec:
                     description: Suspends the schedule.
                     type: boolean
                   to:
-                    description: >-
-                      Where they are kept, such as `s3://bucket/prefix`, or `claim://name/folder` in
-                      a volume claim of the namespace.
+                    description: |-
+                      Where they are kept, such as `s3://bucket/prefix`, `gs://bucket/prefix`, `az://container/prefix`, or
+                      `claim://name/folder` in a volume claim of the namespace.
                     maxLength: 512
-                    pattern: ^(s3|claim)://[^/]+(/.*)?$
+                    pattern: ^(s3|gs|az|claim)://[^/]+(/.*)?$
                     type: string
                   verifyEvery:
                     description: >-
@@ -207,6 +207,9 @@ spec:
                   rule: self in [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024, 2048, 4096, 8192, 16384]
                 - message: partitions is immutable
                   rule: self == oldSelf
+              paused:
+                description: "Makes the operator change nothing until it is unset: it only reports, and tells nodes about their users."
+                type: boolean
               podTemplate:
                 description: >-
                   What all pods have beside what the operator gives them; `pools[].podTemplate`
@@ -616,6 +619,15 @@ spec:
                     minLength: 1
                     nullable: true
                     type: string
+                  stopDelaySeconds:
+                    description: >-
+                      Seconds for which a stopping node still takes new connections, until load
+                      balancers send none; 3 when absent.
+                    format: int64
+                    maximum: 600.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
                 type: object
               service:
                 description: |-
@@ -1071,13 +1083,6 @@ spec:
                 x-kubernetes-list-map-keys:
                 - name
                 x-kubernetes-list-type: map
-              poolsWithOwnedClaims:
-                description: |-
-                  Pools with claims that Kubernetes would delete with the cluster. A pool stays listed after a change of
-                  `whenDeleted` to `Retain` until none of its claims names the cluster as its owner.
-                items:
-                  type: string
-                type: array
               ready:
                 default: ""
                 description: "`<readyNodes>/<nodes>`."

@@ -33,9 +33,7 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: >-
-          A group of keys of a KVCluster, under one set of rules. Deleting it deletes its
-          keys.
+        description: A group of keys of a KVCluster, under one set of rules.
         properties:
           spec:
             description: A group of keys of a KVCluster, under one set of rules.
@@ -108,6 +106,13 @@ spec:
                 nullable: true
                 pattern: ^(one|quorum|all|local_quorum|[1-9])$
                 x-kubernetes-int-or-string: true
+              whenDeleted:
+                description: What becomes of data that nothing uses any more.
+                enum:
+                - Retain
+                - Delete
+                nullable: true
+                type: string
               write:
                 description: >-
                   Replicas that must have stored a write by default; as the KVCluster says when
@@ -131,6 +136,13 @@ spec:
             - message: "evict is given when it is made, or never: make another KVKeyspace"
               rule: has(self.evict) == has(oldSelf.evict)
           status:
+            default:
+              conditions:
+              - lastTransitionTime: "1970-01-01T00:00:00Z"
+                message: no operator has looked at it yet
+                reason: NotReconciled
+                status: Unknown
+                type: Ready
             description: What the operator says of a keyspace.
             nullable: true
             properties:

@@ -43,6 +43,8 @@ approval: Automatic
 # -- Rolling updates: `paused` halts them, and any new value of `restart` restarts all nodes.
 rollout:
   paused: false
+# -- Makes the operator change nothing in this cluster.
+paused: false
 
 # -- Pod anti-affinity: Preferred, or Required to never run two nodes on one machine.
 machines: Preferred

@@ -40,9 +40,10 @@ watchNamespaces: []
 rbac:
   # -- Create the roles and bindings.
   create: true
-  # -- Let the operator get machines (Nodes), for their zones, and volumes, to see which disks went
-  # with a machine. A ClusterRole even when watchNamespaces is set; without it all nodes of a
-  # KVCluster count as one zone, and a disk that went with its machine is not replaced by itself.
+  # -- Give the operator ClusterRoles even when watchNamespaces is set: to read machines (Nodes), and
+  # to retain the volumes of lost ones. Without them all nodes of a KVCluster count as one zone, a
+  # disk that went with its machine is not replaced by itself, and finalizers hold up the deletion
+  # of a watched namespace.
   nodeReader: true
   # -- Let holders of the built-in view, edit and admin roles use KVClusters.
   aggregateClusterRoles: true
@@ -50,9 +51,6 @@ rbac:
 crds:
   # -- Install and update the CRDs. They stay when the chart is uninstalled.
   install: true
-  # -- With the CRDs, install an admission policy that refuses to delete a KVCluster while that would still delete
-  # claims whose pool says whenDeleted: Retain, or was removed from the spec.
-  deletionGuard: true
 
 serviceAccount:
   # -- Create the service account.

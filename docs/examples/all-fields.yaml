@@ -20,6 +20,8 @@ spec:
   rollout:
     paused: false
     restart: "2026-09-01"           # another text restarts all nodes, one at a time
+    stopDelaySeconds: 120           # 3
+  paused: false
   machines: Required                # Preferred
   inheritedMetadata:
     labels: {example.com/team: shop}

@@ -13,3 +13,4 @@ spec:
   durability: async                 # sync
   maxValueBytes: 65536
   allowSloppy: true
+  whenDeleted: Delete               # Retain

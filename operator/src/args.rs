@@ -43,6 +43,9 @@ pub struct RunArgs {
         value_delimiter = ','
     )]
     pub watch_namespaces: Vec<String>,
+    /// RoleBinding in each watched namespace that is kept while finalizers there need its rights.
+    #[arg(long, value_name = "NAME", env = "ANNULUS_OPERATOR_ROLE_BINDING")]
+    pub role_binding: Option<String>,
     /// Image of nodes whose KVCluster names none.
     #[arg(long, value_name = "IMAGE", env = "ANNULUS_OPERATOR_NODE_IMAGE")]
     pub node_image: Option<String>,

@@ -1,6 +1,4 @@
-//! The reconcile loop of a KVCluster: observes the cluster, writes its objects, changes its ring, and reports.
-//!
-//! `run` has the order of the steps. `docs/architecture.md` says what each of them does.
+//! The reconcile loop of a KVCluster: it observes, plans, executes and reports. `docs/architecture.md` has the steps.
 //!
 //! The loop is level-triggered: each run starts from what the API and the nodes report. What `Context` remembers
 //! between runs may be lost at any time. If a write fails or is refused, the other objects are written nevertheless. If
@@ -22,6 +20,7 @@ mod connections;
 mod context_keys;
 mod covers;
 mod cut_off;
+mod deletion;
 mod dereference;
 mod destroyed_disks;
 mod drive_membership;
@@ -29,12 +28,12 @@ mod earlier_claims;
 mod encryption_progress;
 mod ending_claims;
 mod evictions;
+mod execute;
 mod foreign_disks;
 mod former_pools;
 mod gather_facts;
 mod given_up;
 mod growth;
-mod kept_claims;
 mod lost_labels;
 mod lost_machines;
 mod make_room;
@@ -43,12 +42,14 @@ mod new_nodes;
 mod node_record;
 mod orphaned_pods;
 mod ownership;
+mod plan;
 mod pod_state;
 mod pod_templates;
 mod reach;
 mod relocating;
 mod repairs;
 mod restored_pods;
+mod retained_volumes;
 mod revisions;
 mod ring_facts;
 mod ring_first;
@@ -83,36 +84,28 @@ use kube::runtime::reflector::ObjectRef;
 use thiserror::Error;
 use tokio::time::Instant;
 
-use crate::cluster_controller::accept::accept;
 pub(crate) use crate::cluster_controller::admitted::Admitted;
 use crate::cluster_controller::amend::end_approval;
-use crate::cluster_controller::apply::apply;
-use crate::cluster_controller::auto_grow::grown;
 use crate::cluster_controller::backups::explain_missing_backup;
-use crate::cluster_controller::certify::certify;
 pub(crate) use crate::cluster_controller::certify::node_address;
-use crate::cluster_controller::connections::keep_plain;
-use crate::cluster_controller::cut_off::withhold_readiness;
-use crate::cluster_controller::dereference::{ObservedCluster, dereference, observe};
-use crate::cluster_controller::destroyed_disks::{confirm_named, unname_live_disks};
-use crate::cluster_controller::drive_membership::drive_membership;
-use crate::cluster_controller::evictions::evictions;
-use crate::cluster_controller::foreign_disks::stop_foreign_nodes;
-use crate::cluster_controller::former_pools::with_former_pools;
+use crate::cluster_controller::deletion::finish_deletion;
+use crate::cluster_controller::dereference::{ObservedCluster, observe, observe_with};
+use crate::cluster_controller::execute::execute;
 use crate::cluster_controller::gather_facts::{PassResults, gather_facts};
-use crate::cluster_controller::kept_claims::{name_before_owning, name_until_released};
 pub(crate) use crate::cluster_controller::ownership::is_left_over;
+use crate::cluster_controller::plan::{Plan, plan};
+use crate::cluster_controller::retained_volumes::release_volumes;
 pub(crate) use crate::cluster_controller::safe::Safe;
-use crate::cluster_controller::scale::scaled;
 pub(crate) use crate::cluster_controller::token_keys::TokenKeys;
 use crate::cluster_controller::update_status::update_status;
-use crate::cluster_controller::users::{admit_users, refer_users, revoke_rights};
+use crate::cluster_controller::users::revoke_rights;
 pub(crate) use crate::cluster_controller::users::{no_cluster, refuse_users};
 pub(crate) use crate::cluster_controller::validate::NodeDefaults;
 pub(crate) use crate::cluster_controller::zones::Zones;
 use crate::context::Context;
 use crate::crd::KVCluster;
 use crate::node_client::NodeClient;
+use crate::status::Facts;
 use crate::watches::NotSynced;
 
 /// Time until a changing cluster is reconciled again.
@@ -157,7 +150,8 @@ pub(crate) async fn reconcile<N: NodeClient>(
     context: Arc<Context<N>>,
 ) -> Result<Action, ReconcileError> {
     if cluster.metadata.deletion_timestamp.is_some() {
-        // Garbage collection deletes the cluster's objects. Claims with `Retain` have no owner, and stay.
+        let finished = Box::pin(finish_deletion(&cluster, &context)).await;
+        finished.map_err(|error| ReconcileError::Retrying(error.to_string()))?;
         context.forget(
             &cluster.name_any(),
             &cluster.namespace().unwrap_or_default(),
@@ -182,61 +176,10 @@ async fn run<N: NodeClient>(
     cluster: &KVCluster,
     context: &Context<N>,
 ) -> Result<Duration, ReconcileError> {
-    let mut world = dereference(cluster, context).await?;
-    let mut round = PassResults {
-        unnamed: unname_live_disks(cluster, &world, context).await,
-        errors: stop_foreign_nodes(&world, &context.client).await,
-        ..PassResults::default()
-    };
-    let mut asked = with_former_pools(&scaled(cluster, context).await, &world);
-    keep_plain(&mut asked, &world);
-    let mut valid = match accept(&asked, &node_defaults(&context.defaults, &world)) {
-        Ok(accepted) => {
-            round.invalid = accepted.refused;
-            round.accepted = serde_json::to_value(accepted.spec).ok();
-            Some(accepted.cluster)
-        }
-        Err(invalid) => {
-            round.invalid = vec![invalid];
-            None
-        }
-    };
-    // Objects of a deleted cluster of the same name must be garbage-collected first: see `ownership`.
-    if let Some(valid) = valid.as_mut().filter(|_| world.left_over.is_empty()) {
-        confirm_named(valid, &context.client).await;
-        let named = Box::pin(name_before_owning(cluster, valid, &context.client)).await;
-        round.errors.extend(named.err());
-        match certify(valid, &mut world, context).await {
-            Ok(certified) => round.certified = certified,
-            Err(error) => round.errors.push(error),
-        }
-
-        let evictions = evictions(valid, &world);
-        let founded = !evictions.members.is_empty(); // also if the KVRing is lost
-        let grown = grown(valid, &world);
-        let applied = Box::pin(apply(&grown.cluster, &mut world, &evictions, context)).await;
-        round.applied = grown.events(&world);
-        round.applied.extend(applied.events);
-        round.evictions = Some(evictions);
-        round.errors.extend(applied.errors);
-        round.key_lost = founded && applied.key_made;
-        round.membership = Some(drive_membership(valid, &mut world, context).await);
-        let unwritten = admit_users(valid, &world, context).await;
-        round.errors.extend(unwritten);
-    } else {
-        let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
-        let unwritten = refer_users((&name, &namespace), &world, context).await;
-        round.errors.extend(unwritten);
-    }
-    withhold_readiness(&world, context).await;
-    let mut facts = gather_facts(cluster, valid.as_ref(), &world, &round);
-    explain_missing_backup(&mut facts, cluster, &context.client).await;
-    let owning = &mut facts.pools_with_owned_claims;
-    name_until_released(owning, cluster, &world, &context.client).await;
-    if let Some(valid) = valid.as_ref().filter(|_| facts.steady()) {
-        end_approval(cluster, valid.approval, context).await;
-    }
-    update_status(cluster, &world, &facts, context).await?;
+    let mut world = observe(cluster, context).await?;
+    let mut plan = plan(cluster, &world, &context.defaults);
+    let results = Box::pin(execute(cluster, &mut plan, &mut world, context)).await;
+    let facts = Box::pin(report(cluster, (&plan, &results), &world, context)).await?;
     match facts.retrying.clone() {
         Some(message) => Err(ReconcileError::Retrying(message)),
         None if facts.is_moving() && !stands_still(cluster, world.seen) => Ok(MOVING_INTERVAL),
@@ -246,9 +189,26 @@ async fn run<N: NodeClient>(
     }
 }
 
+/// Judges the cluster, ends what was kept until it is at rest, and writes statuses and events.
+async fn report<N: NodeClient>(
+    cluster: &KVCluster,
+    (plan, results): (&Plan, &PassResults),
+    world: &ObservedCluster,
+    context: &Context<N>,
+) -> Result<Facts, ReconcileError> {
+    let mut facts = gather_facts(cluster, plan, world, results);
+    explain_missing_backup(&mut facts, cluster, &context.client).await;
+    if let Some(valid) = plan.cluster.as_ref().filter(|_| facts.steady()) {
+        end_approval(cluster, valid.approval, context).await;
+        release_volumes(cluster, &facts, &context.client).await;
+    }
+    update_status(cluster, world, &facts, context).await?;
+    Ok(facts)
+}
+
 /// Takes rights away from users while the KVRing can't be read. All other steps need it.
 async fn revoke_without_ring<N: NodeClient>(cluster: &KVCluster, context: &Context<N>) {
-    let world = observe(cluster, None, context).await;
+    let world = observe_with(cluster, None, context).await;
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
     revoke_rights((&name, &namespace), &world, context).await;
 }
@@ -257,17 +217,6 @@ async fn revoke_without_ring<N: NodeClient>(cluster: &KVCluster, context: &Conte
 fn stands_still(cluster: &KVCluster, now: Timestamp) -> bool {
     let updated = cluster.operation().and_then(|it| it.updated.as_ref());
     updated.is_some_and(|updated| now.duration_since(updated.0) >= STANDSTILL)
-}
-
-/// Returns the defaults for nodes whose cluster does not specify them. An operator that was installed without an image
-/// uses that of nodes that exist.
-fn node_defaults(installed: &NodeDefaults, world: &ObservedCluster) -> NodeDefaults {
-    let mut nodes = world.nodes.values();
-    let known = || nodes.find_map(|view| Some(view.node.as_deref()?.spec.image.clone()));
-    NodeDefaults {
-        image: installed.image.clone().or_else(known),
-        ..installed.clone()
-    }
 }
 
 /// Returns when a failed run is tried again: with a growing delay, but soon while the cluster changes.

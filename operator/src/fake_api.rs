@@ -73,7 +73,10 @@ impl FakeApi {
                 api.0.lock().requests.push(format!("{verb} {kind}"));
                 let is_dry = parts.uri.query().is_some_and(|it| it.contains("dryRun"));
                 let before = is_dry.then(|| api.0.lock().written());
-                let (status, value) = api.answer(&parts.method, parts.uri.path(), body);
+                let (status, mut value) = api.answer(&parts.method, parts.uri.path(), body);
+                if let Some(items) = value.get_mut("items").and_then(Value::as_array_mut) {
+                    items.retain(|item| is_selected(item, parts.uri.query().unwrap_or_default()));
+                }
                 if let Some(before) = before {
                     let state = &mut *api.0.lock();
                     (state.objects, state.log, state.budget) = before;
@@ -410,6 +413,16 @@ pub(crate) fn not_found(page: &'static str) -> Client {
         Response::builder().status(StatusCode::NOT_FOUND).body(page)
     });
     Client::new(server, "shop")
+}
+
+/// Whether an object has the labels that the query of a list asks for.
+fn is_selected(object: &Value, query: &str) -> bool {
+    let selector = query
+        .split('&')
+        .find_map(|it| it.strip_prefix("labelSelector="));
+    let selector = selector.unwrap_or_default().replace("%2F", "/");
+    let mut labels = selector.split("%2C").filter_map(|it| it.split_once("%3D"));
+    labels.all(|(key, value)| object["metadata"]["labels"][key] == value)
 }
 
 fn failure(code: StatusCode, reason: &str) -> Answer {

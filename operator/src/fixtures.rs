@@ -30,6 +30,7 @@ pub(crate) fn cluster(nodes: i32) -> KVCluster {
             replace_after: "15m".into(),
             approval: Approval::Automatic,
             rollout: Rollout::default(),
+            paused: false,
             machines: Machines::default(),
             pod_template: None,
             inherited_metadata: None,

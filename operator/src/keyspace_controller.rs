@@ -1,12 +1,11 @@
 //! The reconcile loop of a KVKeyspace: asks the nodes of its cluster to create, change or delete the keyspace.
 //!
-//! The nodes decide on keyspaces and store them, and any node can be asked. They accept changes of a keyspace only from
-//! the KVKeyspace that created it. If that is deleted while another one asks for the keyspace, as in a renaming, the
-//! other one takes over, under the same identifier.
+//! The nodes decide on keyspaces and store them, and any node can be asked. One object manages a keyspace: see
+//! [`wish::owner`]. The loop is level-triggered: each run starts from what the API and a node report.
 //!
-//! The loop is level-triggered: each run starts from what the API and a node report. A finalizer keeps the object until
-//! the keyspace is deleted, for as long as its cluster exists. If the cluster is deleted together with the object, its
-//! disks may be kept, and the keys with them. So the keys are deleted only after a while in which the cluster stays.
+//! A keyspace outlives its object, unless that says `whenDeleted: Delete`. Then the object gets a finalizer once the nodes
+//! have accepted it as the manager. If the cluster is deleted together with the object, its disks may be kept, and the
+//! keys with them. So the keys are deleted only after a while in which the cluster stays.
 
 mod wish;
 
@@ -15,24 +14,25 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
-use kube::api::{Api, ListParams, Patch, PatchParams};
+use kube::api::{Api, ListParams};
 use kube::runtime::controller::Action;
+use kube::runtime::events::Recorder;
 use kube::{Client, ResourceExt};
-use serde_json::{Value, json};
 use thiserror::Error;
 
 use crate::cluster_controller::{Safe, is_left_over, node_address};
 use crate::context::Watching;
 use crate::crd::{KVCluster, KVKeyspace, KVKeyspaceStatus, KVRing, RingNodeState};
-use crate::keyspace_controller::wish::{manager, name, step, successor, wanted};
-use crate::lookup::{Lookup as _, found};
-use crate::names::{SUCCEEDS_ANNOTATION, admin_address};
+use crate::events::publish_readiness;
+use crate::keyspace_controller::wish::{
+    has_successor, manager, name, named_object, needs_finalizer, owner, step, wanted,
+};
+use crate::lookup::Lookup as _;
+use crate::names::{KEYSPACE_FINALIZER, admin_address};
 use crate::node_client::{KeyspaceClient, KeyspaceFailure, NodeAddress};
-use crate::objects::{Namespaced, apply_status};
+use crate::objects::{self, Namespaced, apply_status, has_finalizer};
+use crate::status::Readiness;
 
-/// Finalizer that keeps the KVKeyspace until its keyspace is deleted.
-const FINALIZER: &str = "annulus.dev/keyspace";
 /// Time until a keyspace that is as wanted is reconciled again.
 const STEADY_INTERVAL: Duration = Duration::from_secs(300);
 /// Time until a keyspace that is not as wanted is reconciled again.
@@ -40,8 +40,6 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Time for which a cluster must outlast a deleted KVKeyspace before the keys are deleted. Whatever deletes both at
 /// once, such as the deletion of their namespace, reaches them seconds apart, in any order.
 const KEPT_FOR: SignedDuration = SignedDuration::from_secs(30);
-/// Reason in the condition of a deleted KVKeyspace, from the first run that sees the deletion.
-const DELETING: &str = "Deleting";
 /// Most nodes that are asked, one after the other, until one answers.
 const MOST_ASKED: usize = 8;
 
@@ -51,6 +49,8 @@ pub(crate) struct KeyspaceContext<N> {
     pub(crate) client: Client,
     /// Client of the nodes.
     pub(crate) nodes: N,
+    /// Publishes events.
+    pub(crate) recorder: Recorder,
     /// Store of the certificates that are presented to the nodes.
     pub(crate) safe: Safe,
     /// Returns the current time.
@@ -74,31 +74,14 @@ fn failed(what: &'static str) -> impl FnOnce(kube::Error) -> KeyspaceError {
     move |error| KeyspaceError { what, error }
 }
 
-/// The condition `Ready`, before its time of change is added.
-struct Verdict {
-    status: &'static str,
-    reason: &'static str,
-    message: String,
-}
-
-impl Verdict {
-    fn unready(reason: &'static str, message: String) -> Self {
-        Self {
-            status: "False",
-            reason,
-            message,
-        }
-    }
-}
-
-/// Returns whether the object has a say in this cluster. A deleted one has none once it was released, and none in a cluster
-/// that was created after its deletion, perhaps from the old disks.
+/// Returns whether the object has a say in this cluster. A deleted one has none if it was released or retains its
+/// keys, and none in a cluster that was created after its deletion, perhaps from the old disks.
 fn concerns(keyspace: &KVKeyspace, cluster: &KVCluster) -> bool {
     let Some(deleted) = &keyspace.metadata.deletion_timestamp else {
         return true;
     };
     let created = cluster.metadata.creation_timestamp.as_ref();
-    let is_held = keyspace.finalizers().iter().any(|it| it == FINALIZER);
+    let is_held = has_finalizer(keyspace, KEYSPACE_FINALIZER) && needs_finalizer(keyspace);
     is_held && created.is_none_or(|created| created.0 < deleted.0)
 }
 
@@ -133,47 +116,43 @@ pub(crate) async fn reconcile_keyspace<N: KeyspaceClient>(
     keyspace: Arc<KVKeyspace>,
     context: Arc<KeyspaceContext<N>>,
 ) -> Result<Action, KeyspaceError> {
-    let founded = founded_cluster(&keyspace, &context).await?;
+    let (keyspace, context) = (&*keyspace, &*context);
+    let founded = founded_cluster(keyspace, context).await?;
     let is_to_go = keyspace.metadata.deletion_timestamp.is_some();
     // A successor takes over at once: if its creation is taken back, this object must be gone to be created again.
-    let waits = founded.is_some()
-        && is_kept(&keyspace, &context)
-        && successor(&keyspace, &list(&keyspace, &context).await?).is_none();
-    let verdict = match &founded {
-        // The cluster does not exist, so there is no keyspace to delete.
-        None if is_to_go => {
-            set_finalizer(&keyspace, false, &context).await?;
-            return Ok(Action::await_change());
-        }
+    if is_to_go && (founded.is_none() || has_successor(keyspace, &list(keyspace, context).await?)) {
+        set_finalizer(keyspace, false, context).await?;
+        return Ok(Action::await_change());
+    }
+    let (reason, message) = match &founded {
         None => {
-            let cluster = &keyspace.spec.cluster;
-            let text = format!("there is no KVCluster {cluster} that serves");
-            Verdict::unready("ClusterNotReady", text)
+            let text = format!(
+                "there is no KVCluster {} that serves",
+                keyspace.spec.cluster
+            );
+            (Readiness::ClusterNotReady, text)
         }
-        Some(_) if waits => Verdict::unready(DELETING, why_kept()),
+        Some(_) if is_kept(keyspace, context) => (Readiness::Deleting, why_kept()),
         Some(cluster) => {
-            set_finalizer(&keyspace, true, &context).await?;
-            let Some(addresses) = addresses(&keyspace, cluster, &context).await? else {
+            let Some(addresses) = addresses(keyspace, cluster, context).await? else {
                 return Ok(Action::requeue(RETRY_INTERVAL));
             };
-            match carry_out(&keyspace, cluster, &addresses, &context).await {
+            match carry_out(keyspace, cluster, &addresses, context).await {
                 Ok(()) if is_to_go => {
-                    set_finalizer(&keyspace, false, &context).await?;
+                    set_finalizer(keyspace, false, context).await?;
                     return Ok(Action::await_change());
                 }
-                Ok(()) => Verdict {
-                    status: "True",
-                    reason: "AsWanted",
-                    message: String::new(),
-                },
-                Err(failure) if is_to_go => Verdict::unready(DELETING, failure.message),
-                Err(failure) if failure.is_final => Verdict::unready("Refused", failure.message),
-                Err(failure) => Verdict::unready("Retrying", failure.message),
+                Ok(()) => (Readiness::AsWanted, String::new()),
+                Err(failure) if is_to_go => (Readiness::Deleting, failure.message),
+                Err(failure) if failure.is_final => (Readiness::Refused, failure.message),
+                Err(failure) => (Readiness::Retrying, failure.message),
             }
         }
     };
-    let is_ready = verdict.status == "True";
-    write_status(&keyspace, verdict, &context).await?;
+    let is_ready = reason == Readiness::AsWanted;
+    let has_managed = is_ready || has_finalizer(keyspace, KEYSPACE_FINALIZER);
+    set_finalizer(keyspace, has_managed && needs_finalizer(keyspace), context).await?;
+    write_status(keyspace, (reason, message), context).await?;
     Ok(Action::requeue(if is_ready {
         STEADY_INTERVAL
     } else {
@@ -183,14 +162,14 @@ pub(crate) async fn reconcile_keyspace<N: KeyspaceClient>(
 
 /// Whether the object was deleted so recently that its cluster may be about to be deleted as well.
 ///
-/// The time counts since the operator noted the deletion, because the API server's clock may differ from its own.
+/// The time counts since the operator noted the deletion: it may have been away while both were deleted.
 fn is_kept<N>(keyspace: &KVKeyspace, context: &KeyspaceContext<N>) -> bool {
     let now = (context.now)();
     let earliest = context.watching.waits_count_from(now, (context.passed)());
     let is_deleted = keyspace.metadata.deletion_timestamp.is_some();
     let status = keyspace.status.as_ref();
     let noted = status.and_then(|status| status.conditions.first());
-    let noted = noted.filter(|noted| noted.reason == DELETING);
+    let noted = noted.filter(|noted| Readiness::Deleting.is_in(noted));
     let since = noted.map(|noted| noted.last_transition_time.0.max(earliest));
     is_deleted && since.is_none_or(|since| now.duration_since(since) < KEPT_FOR)
 }
@@ -204,7 +183,7 @@ fn is_confirmed(keyspace: &KVKeyspace) -> bool {
 
 fn why_kept() -> String {
     format!(
-        "the keys are deleted after {} s, unless another KVKeyspace asks for them or the KVCluster is deleted as well",
+        "the keys are deleted after {} s, unless whenDeleted is set to Retain, another KVKeyspace asks for them, or the KVCluster is deleted as well",
         KEPT_FOR.as_secs()
     )
 }
@@ -261,30 +240,37 @@ async fn carry_out_at<N: KeyspaceClient>(
     let all = nodes.keyspaces(address, up_to_date).await?;
     let held = all.into_iter().find(|held| held.name == name);
     let manager = manager(keyspace, held.as_ref());
+    let fails = |message| KeyspaceFailure {
+        message,
+        is_final: true,
+    };
+    let objects = async || {
+        list(keyspace, context)
+            .await
+            .map_err(|it| fails(it.to_string()))
+    };
     if is_to_go {
         // A keyspace that somebody else manages does not belong to this object, and is left alone.
         if held.is_none_or(|held| held.managed_by != manager) {
             return Ok(());
         }
-        let fails = |message| KeyspaceFailure {
-            message,
-            is_final: true,
-        };
-        let objects = list(keyspace, context).await;
-        let objects = objects.map_err(|error| fails(error.to_string()))?;
-        if let Some(next) = successor(keyspace, &objects) {
-            let handed_over = hand_over(next, &manager, context).await;
-            return handed_over.map_err(|error| fails(error.to_string()));
-        }
-        if is_kept(keyspace, context) {
-            return Err(fails(why_kept())); // the successor has just been deleted
-        }
-        // The watch may not show yet that a person has removed the finalizer, to keep the keys.
+        // The watch may not show yet that a person has decided to keep the keys.
+        let objects = objects().await?;
         let mut now = objects.iter().filter(|now| now.uid() == keyspace.uid());
-        if now.any(|now| concerns(now, cluster)) {
+        if now.any(|now| concerns(now, cluster)) && !has_successor(keyspace, &objects) {
             nodes.delete(address, &name, &manager).await?;
         }
         return Ok(());
+    }
+    let own = keyspace.name_any();
+    if let Some(named) = named_object(&manager).filter(|named| *named != own) {
+        let objects = objects().await?;
+        let other = owner(keyspace, named, &objects).filter(|it| it.name_any() != own);
+        if let Some(other) = other.map(ResourceExt::name_any) {
+            return Err(fails(format!(
+                "the KVKeyspace {other} manages the keyspace {name}: delete one of the two objects"
+            )));
+        }
     }
     let wanted = wanted(keyspace, cluster, manager);
     match step(held.as_ref(), &wanted) {
@@ -303,17 +289,6 @@ async fn list<N>(
 ) -> Result<Vec<KVKeyspace>, KeyspaceError> {
     let all = api(keyspace, context).list(&ListParams::default()).await;
     Ok(all.map_err(failed("list the KVKeyspaces"))?.items)
-}
-
-/// Lets the object that asks for the keyspace of a deleted one act as its manager.
-async fn hand_over<N>(
-    next: &KVKeyspace,
-    manager: &str,
-    context: &KeyspaceContext<N>,
-) -> Result<(), KeyspaceError> {
-    let metadata = json!({"annotations": {SUCCEEDS_ANNOTATION: manager}});
-    let written = merge_metadata(next, metadata, context).await;
-    written.map(drop).map_err(failed("hand the keyspace over"))
 }
 
 /// Returns the addresses of the running nodes that are to be asked. Each run begins with another node.
@@ -352,70 +327,31 @@ async fn set_finalizer<N>(
     is_wanted: bool,
     context: &KeyspaceContext<N>,
 ) -> Result<(), KeyspaceError> {
-    let mut finalizers = keyspace.finalizers().to_vec();
-    if finalizers.iter().any(|it| it == FINALIZER) == is_wanted {
-        return Ok(());
-    }
-    // Kubernetes does not accept new finalizers on an object that is being deleted.
-    if is_wanted && keyspace.metadata.deletion_timestamp.is_some() {
-        return Ok(());
-    }
-    finalizers.retain(|it| it != FINALIZER);
-    if is_wanted {
-        finalizers.push(FINALIZER.to_owned());
-    }
-    // The resourceVersion prevents overwriting finalizers that others have changed in the meantime.
-    let metadata = json!({
-        "finalizers": finalizers,
-        "resourceVersion": keyspace.resource_version(),
-    });
-    let written = found(merge_metadata(keyspace, metadata, context).await);
-    written.map(drop).map_err(failed("write the finalizer"))
-}
-
-async fn merge_metadata<N>(
-    keyspace: &KVKeyspace,
-    metadata: Value,
-    context: &KeyspaceContext<N>,
-) -> kube::Result<KVKeyspace> {
-    let (name, params) = (keyspace.name_any(), PatchParams::default());
-    let patch = Patch::Merge(json!({"metadata": metadata}));
-    api(keyspace, context).patch(&name, &params, &patch).await
+    let api = api(keyspace, context);
+    let written = objects::set_finalizer(&api, keyspace, KEYSPACE_FINALIZER, is_wanted).await;
+    written.map_err(failed("write the finalizer"))
 }
 
 async fn write_status<N>(
     keyspace: &KVKeyspace,
-    verdict: Verdict,
+    (reason, message): (Readiness, String),
     context: &KeyspaceContext<N>,
 ) -> Result<(), KeyspaceError> {
-    let old = keyspace.status.as_ref();
-    let before = old.and_then(|old| old.conditions.first());
-    // The time of a deletion is its own, though the status may have been the same before.
-    let is_noted =
-        |before: &&Condition| (before.reason == DELETING) == (verdict.reason == DELETING);
-    let before = before.filter(|before| before.status == verdict.status);
-    let before = before.filter(is_noted);
-    // A time from a clock that was ahead would put off a deletion until it has come.
-    let before = before.filter(|before| before.last_transition_time.0 <= (context.now)());
-    let since = before.map(|before| before.last_transition_time.clone());
+    let old = keyspace.status.clone().unwrap_or_default();
     let generation = keyspace.metadata.generation;
+    let ready = reason.condition(message, (&old.conditions, generation), (context.now)());
     let new = KVKeyspaceStatus {
         observed_generation: generation.unwrap_or_default(),
-        conditions: vec![Condition {
-            type_: "Ready".to_owned(),
-            status: verdict.status.to_owned(),
-            reason: verdict.reason.to_owned(),
-            message: verdict.message,
-            last_transition_time: since.unwrap_or_else(|| Time((context.now)())),
-            observed_generation: generation,
-        }],
+        conditions: vec![ready.clone()],
     };
-    if old == Some(&new) {
+    if old == new {
         return Ok(());
     }
     let keyspaces: Api<KVKeyspace> = api(keyspace, context);
     let written = apply_status(&keyspaces, &keyspace.name_any(), &new).await;
-    written.map(drop).map_err(failed("write the status"))
+    written.map_err(failed("write the status"))?;
+    publish_readiness(&context.recorder, keyspace, &old.conditions, &ready).await;
+    Ok(())
 }
 
 /// Returns the API for one kind of objects in the namespace of this one.

@@ -7,8 +7,8 @@
 //! through their admin gRPC only.
 //!
 //! Invariants: it keeps no state but what is in the API and in the nodes; a ring is founded at most once; by itself it
-//! deletes no data. It deletes the volume claim of an empty node, if that is wanted, and of a disk that was lost with
-//! its machine.
+//! deletes no data. It deletes claims and keyspaces where a spec says `Delete`, and the claim of a disk that was lost with
+//! its machine, whose volume it retains.
 #![forbid(unsafe_code)]
 
 mod api_requests;
@@ -19,6 +19,7 @@ mod cluster_controller;
 mod context;
 pub mod crd;
 mod entropy;
+mod events;
 #[cfg(test)]
 mod fake_api;
 #[cfg(test)]
@@ -34,6 +35,7 @@ mod metrics;
 pub mod names;
 mod node_client;
 mod objects;
+mod role_binding;
 mod run;
 mod status;
 mod telemetry;

@@ -32,6 +32,16 @@ pub(crate) fn is_absent(status: &Status) -> bool {
     status.reason == NOT_FOUND
 }
 
+/// Whether nothing can be created any more because the namespace is being deleted. That needs no attention, because the
+/// cluster is deleted with it.
+pub(crate) fn namespace_ends(error: &kube::Error) -> bool {
+    let kube::Error::Api(status) = error else {
+        return false;
+    };
+    let mut causes = status.details.iter().flat_map(|details| &details.causes);
+    causes.any(|cause| cause.reason == "NamespaceTerminating")
+}
+
 /// Returns the answer to a request; `None` if its object does not exist.
 pub(crate) fn found<T>(answer: kube::Result<T>) -> kube::Result<Option<T>> {
     match answer {

@@ -64,10 +64,19 @@ pub(crate) const CERTIFIED_AS_ANNOTATION: &str = "annulus.dev/certified-as";
 pub(crate) const FOREIGN_DISK_ANNOTATION: &str = "annulus.dev/foreign-disk";
 /// Annotation of a pod: the cluster id of the only ring that its node may serve.
 pub(crate) const CLUSTER_ID_ANNOTATION: &str = "annulus.dev/cluster-id";
-/// Annotation of a KVKeyspace: the manager, as nodes know it, of a keyspace that was handed over to this object.
-pub(crate) const SUCCEEDS_ANNOTATION: &str = "annulus.dev/succeeds";
+/// Annotation of a claim for the operator's own use: the uid of the KVCluster that has used it last.
+pub(crate) const USED_BY_ANNOTATION: &str = "annulus.dev/used-by";
+/// Label of a volume that the operator retains until its replicas are rebuilt: the uid of the KVCluster.
+pub(crate) const RETAINED_FOR_LABEL: &str = "annulus.dev/retained-for";
 /// Annotation of a KVNode: the value `true` has its data moved away.
 pub const DRAIN_ANNOTATION: &str = "annulus.dev/drain";
+
+/// Finalizer of a KVCluster whose claims are deleted with it.
+pub(crate) const CLAIMS_FINALIZER: &str = "annulus.dev/claims";
+/// Finalizer of a KVKeyspace whose keyspace is deleted with it.
+pub(crate) const KEYSPACE_FINALIZER: &str = "annulus.dev/keyspace";
+/// Finalizer of the RoleBinding that lets the operator remove the two others.
+pub(crate) const RIGHTS_FINALIZER: &str = "annulus.dev/rights";
 
 /// Number of characters of a uid that are used in names. They are its first group, which is enough to tell objects of
 /// the same name apart.
@@ -249,19 +258,21 @@ pub(crate) fn node_host(cluster: &str, namespace: &str, node: &str) -> String {
     format!("{node}.{}.{namespace}.svc", peers_service(cluster))
 }
 
-/// Returns all names and addresses that a node is reached at: its own, those of the Service for clients, those of a
-/// forwarded port, and the name that other sites look for.
+/// Returns all names and addresses that a node is reached at: its own, those of both Services, those of a forwarded
+/// port, and the name that other sites look for.
 pub(crate) fn hosts(cluster: &str, namespace: &str, node: &str) -> Vec<String> {
-    let own = node_host(cluster, namespace, node);
-    let service = format!("{cluster}.{namespace}.svc");
-    let mut hosts = vec![
-        format!("{own}.{CLUSTER_DOMAIN}"),
-        own,
-        cluster.to_owned(),
-        format!("{cluster}.{namespace}"),
-        format!("{service}.{CLUSTER_DOMAIN}"),
-        service,
-    ];
+    let peers = peers_service(cluster);
+    let spellings = |name: String| {
+        let full = format!("{name}.{namespace}.svc");
+        [
+            format!("{full}.{CLUSTER_DOMAIN}"),
+            full,
+            format!("{name}.{namespace}"),
+            name,
+        ]
+    };
+    let names = [format!("{node}.{peers}"), cluster.to_owned(), peers];
+    let mut hosts: Vec<String> = names.into_iter().flat_map(spellings).collect();
     hosts.extend(["localhost", "127.0.0.1", "::1", SITE_HOST].map(str::to_owned));
     hosts
 }

@@ -3,8 +3,8 @@
 use std::fmt::Debug;
 
 use k8s_openapi::NamespaceResourceScope;
-use kube::Resource;
 use kube::api::{Api, Patch, PatchParams};
+use kube::{Resource, ResourceExt as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -50,4 +50,32 @@ pub(crate) async fn apply_status<K: Namespaced>(
     }));
     let params = PatchParams::apply(FIELD_MANAGER).force();
     Ok(found(api.patch_status(name, &params, &patch).await)?.is_some())
+}
+
+/// Whether an object has this finalizer.
+pub(crate) fn has_finalizer(object: &impl Resource, finalizer: &str) -> bool {
+    object.finalizers().iter().any(|it| it == finalizer)
+}
+
+/// Adds a finalizer to an object, or removes it. Fails with a conflict if the object has changed since it was read.
+pub(crate) async fn set_finalizer<K: Namespaced>(
+    api: &Api<K>,
+    object: &K,
+    finalizer: &str,
+    is_wanted: bool,
+) -> kube::Result<()> {
+    // Kubernetes accepts no new finalizer on an object that is being deleted.
+    let is_too_late = is_wanted && object.meta().deletion_timestamp.is_some();
+    if is_too_late || has_finalizer(object, finalizer) == is_wanted {
+        return Ok(());
+    }
+    let mut finalizers = object.finalizers().to_vec();
+    finalizers.retain(|it| it != finalizer);
+    finalizers.extend(is_wanted.then(|| finalizer.to_owned()));
+    let metadata = json!({"finalizers": finalizers, "resourceVersion": object.resource_version()});
+    let (name, patch) = (
+        object.name_any(),
+        Patch::Merge(json!({"metadata": metadata})),
+    );
+    found(api.patch(&name, &PatchParams::default(), &patch).await).map(drop)
 }

@@ -4,16 +4,19 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::http::Request;
+use ::http::{Request, Response};
 use anyhow::Context as _;
+use futures::channel::mpsc;
+use futures::future::{OptionFuture, join_all, join3};
 use kube::client::{Body, ClientBuilder};
 use kube::runtime::events::{Recorder, Reporter};
+use kube::runtime::reflector;
 use kube::{Client, Config};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower::timeout::TimeoutLayer;
-use tower::util::MapRequestLayer;
+use tower::util::{MapRequestLayer, MapResponseLayer};
 
 use crate::api_requests::asked;
 use crate::args::RunArgs;
@@ -23,6 +26,7 @@ use crate::keyspace_controller::KeyspaceContext;
 use crate::leader_election::Elector;
 use crate::metrics::Metrics;
 use crate::node_client::GrpcNodeClient;
+use crate::role_binding::keep_while_needed;
 use crate::watches::{Cache, run_controller, run_keyspaces};
 use crate::{clock, entropy, http, telemetry};
 
@@ -53,7 +57,7 @@ pub async fn run(args: RunArgs) -> anyhow::Result<()> {
     worked.and(served)
 }
 
-/// Returns a client of the API server. All its requests are counted, and have timeouts.
+/// Returns a client of the API server. All its requests are counted and have timeouts, and its answers set the clock.
 ///
 /// By itself kube waits for ever. A request to a machine that has died would stop a cluster's loop or a watch for good,
 /// while the lease is renewed over other connections.
@@ -66,7 +70,13 @@ fn counted_client(mut config: Config, metrics: &Arc<Metrics>) -> anyhow::Result<
         request
     });
     let limit = TimeoutLayer::new(ANSWER_TIMEOUT);
+    let builder = builder.with_layer(&MapResponseLayer::new(follow_clock));
     Ok(builder.with_layer(&limit).with_layer(&count).build())
+}
+
+fn follow_clock<B>(response: Response<B>) -> Response<B> {
+    clock::follow(response.headers());
+    response
 }
 
 /// Stops the operator if the HTTP server fails, because an operator that cannot be probed must not work.
@@ -164,21 +174,35 @@ async fn work(
         let of_keyspaces = KeyspaceContext {
             client: client.clone(),
             nodes: GrpcNodeClient,
+            recorder: context.recorder.clone(),
             safe: context.safe.clone(),
             now: clock::now,
             passed: clock::passed,
             watching: context.watching.clone(),
         };
-        let keyspaces = run_keyspaces(
-            namespace.clone(),
-            Arc::new(of_keyspaces),
-            metrics.clone(),
-            shutdown.clone(),
-        );
-        let clusters = run_controller(namespace, writers, Arc::new(context), shutdown.clone());
-        futures::future::join(clusters, keyspaces)
+        let (seen, writer) = reflector::store();
+        metrics.follow(seen.clone());
+        let seen = (writers.clusters.as_reader(), seen);
+        let binding = namespace.as_deref().zip(args.role_binding.as_deref());
+        let rights = binding.map(|(namespace, name)| {
+            let keeping = keep_while_needed(context.api(namespace), name, seen);
+            shutdown.run_until_cancelled(keeping)
+        });
+        let (ended, endings) = mpsc::unbounded();
+        let of_keyspaces = Arc::new(of_keyspaces);
+        join3(
+            run_controller(
+                namespace.clone(),
+                writers,
+                Arc::new(context),
+                ended,
+                shutdown.clone(),
+            ),
+            run_keyspaces(namespace, writer, of_keyspaces, endings, shutdown.clone()),
+            OptionFuture::from(rights),
+        )
     });
-    futures::future::join_all(controllers).await;
+    join_all(controllers).await;
 }
 
 fn stop_on_signals(shutdown: &CancellationToken, tasks: &TaskTracker) -> anyhow::Result<()> {

@@ -13,6 +13,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::channel::mpsc::UnboundedSender;
 use futures::future::try_join_all;
 use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
 use k8s_openapi::api::batch::v1::CronJob;
@@ -22,7 +23,7 @@ use kube::api::Api;
 use kube::runtime::controller::{
     Action, Config as ControllerConfig, Controller, Error as ControllerError,
 };
-use kube::runtime::reflector::{self, ObjectRef, Store, store::Writer};
+use kube::runtime::reflector::{ObjectRef, Store, store::Writer};
 use kube::runtime::utils::Backoff;
 use kube::runtime::watcher::Event;
 use kube::runtime::{PredicateConfig, WatchStreamExt, watcher};
@@ -38,7 +39,6 @@ use crate::crd::{KVCluster, KVKeyspace, KVNode, KVRing, KVUser};
 use crate::keyspace_controller::{
     KeyspaceContext, KeyspaceError, on_keyspace_error, reconcile_keyspace,
 };
-use crate::metrics::Metrics;
 use crate::names;
 use crate::node_client::{KeyspaceClient, NodeClient};
 use crate::objects::Namespaced;
@@ -80,6 +80,7 @@ pub(crate) struct Cache {
 /// The parts of a [`Cache`] that the watches write to.
 #[derive(Default)]
 pub(crate) struct CacheWriters {
+    pub(crate) clusters: Writer<KVCluster>,
     pub(crate) nodes: Writer<KVNode>,
     pub(crate) pods: Writer<Pod>,
     pub(crate) claims: Writer<PersistentVolumeClaim>,
@@ -133,17 +134,18 @@ async fn filled<K: Namespaced>(store: &Store<K>) -> Result<(), NotSynced> {
     store.wait_until_ready().await.map_err(|_| NotSynced)
 }
 
-/// Runs the reconcile loop for one namespace, or for all, until `shutdown`.
+/// Runs the reconcile loop for one namespace, or for all, until `shutdown`. Clusters that are gone are sent to `ended`.
 pub(crate) async fn run_controller<N: NodeClient>(
     namespace: Option<String>,
     writers: CacheWriters,
     context: Arc<Context<N>>,
+    ended: UnboundedSender<ObjectRef<KVCluster>>,
     shutdown: CancellationToken,
 ) {
     let client = context.client.clone();
     let scope = Scope { client, namespace };
-    let (clusters, clusters_w) = reflector::store();
-    let changes = scope.changed::<KVCluster>(clusters_w);
+    let clusters = writers.clusters.as_reader();
+    let changes = scope.changed(writers.clusters);
     let rings = scope.events::<KVRing>(own_objects()).touched_objects();
     let (latest, telling) = (clusters.clone(), Mutex::new(()));
     controller(changes, clusters)
@@ -163,23 +165,34 @@ pub(crate) async fn run_controller<N: NodeClient>(
             on_error::<N>,
             context.clone(),
         )
+        .inspect(|result| {
+            if let Err(ControllerError::ObjectNotFound(cluster)) = result {
+                let namespace = cluster.namespace.as_deref().unwrap_or_default();
+                // Nobody listens any more during a shutdown.
+                let _ = ended.unbounded_send(ObjectRef::new(&cluster.name).within(namespace));
+            }
+        })
         // Concurrently, because no run may wait for what is written here.
         .for_each_concurrent(None, |result| note(result, &telling, &context))
         .await;
 }
 
-/// Runs the loop of KVKeyspaces for one namespace, or for all, until `shutdown`.
+/// Runs the loop of KVKeyspaces for one namespace, or for all, until `shutdown`. `ended`: clusters that are gone.
 pub(crate) async fn run_keyspaces<N: KeyspaceClient>(
     namespace: Option<String>,
+    writer: Writer<KVKeyspace>,
     context: Arc<KeyspaceContext<N>>,
-    metrics: Arc<Metrics>,
+    ended: impl Stream<Item = ObjectRef<KVCluster>> + Send + 'static,
     shutdown: CancellationToken,
 ) {
     let client = context.client.clone();
     let scope = Scope { client, namespace };
-    let (keyspaces, keyspaces_w) = reflector::store::<KVKeyspace>();
-    metrics.follow(keyspaces.clone());
-    let changes = scope.changed::<KVKeyspace>(keyspaces_w);
+    let (keyspaces, all) = (writer.as_reader(), writer.as_reader());
+    let bereft = ended.flat_map(move |cluster| {
+        let own = all.state_filter(|keyspace| cluster_of_keyspace(keyspace) == cluster);
+        futures::stream::iter(own).map(|keyspace| Ok(Arc::unwrap_or_clone(keyspace)))
+    });
+    let changes = futures::stream::select(scope.changed(writer), bereft);
     let waiting = Arc::new(KeyspaceRuns {
         places: Places::new(),
         latest: keyspaces.clone(),
@@ -218,8 +231,7 @@ impl KeyspaceRuns {
         keyspace: Arc<KVKeyspace>,
         context: Arc<KeyspaceContext<N>>,
     ) -> Result<Action, KeyspaceError> {
-        let namespace = keyspace.namespace().unwrap_or_default();
-        let cluster = ObjectRef::new(&keyspace.spec.cluster).within(&namespace);
+        let cluster = cluster_of_keyspace(&keyspace);
         let place = self
             .shutdown
             .run_until_cancelled(self.places.take(cluster))
@@ -410,6 +422,10 @@ fn cluster_of<K: Resource>(object: K) -> Option<ObjectRef<KVCluster>> {
     Some(ObjectRef::new(cluster).within(&object.namespace()?))
 }
 
+fn cluster_of_keyspace(keyspace: &KVKeyspace) -> ObjectRef<KVCluster> {
+    ObjectRef::new(&keyspace.spec.cluster).within(&keyspace.namespace().unwrap_or_default())
+}
+
 /// Returns the cluster that a user belongs to.
 #[expect(
     clippy::needless_pass_by_value,
@@ -439,6 +455,7 @@ mod tests {
     use std::convert::Infallible;
 
     use futures::stream;
+    use kube::runtime::reflector;
     use tokio::time::sleep;
 
     use super::*;

@@ -158,15 +158,20 @@ fn crds_are_kept_and_can_be_left_out() {
 
 #[test]
 #[ignore = "needs helm: HELM_BIN"]
-fn the_deletion_guard_comes_with_the_crds_and_can_be_left_out() {
-    let objects = rendered("annulus-operator", &[]);
-    let policy = only(&objects, "ValidatingAdmissionPolicy");
-    let binding = only(&objects, "ValidatingAdmissionPolicyBinding");
-    assert_eq!(binding["spec"]["policyName"], policy["metadata"]["name"]);
-    for value in ["crds.install=false", "crds.deletionGuard=false"] {
-        let without = rendered("annulus-operator", &["--set", value]);
-        assert!(of_kind(&without, "ValidatingAdmissionPolicy").is_empty());
-    }
+fn a_namespaced_operator_holds_a_binding_that_needs_no_role_of_the_namespace() {
+    let objects = rendered("annulus-operator", &["--set", "watchNamespaces={a}"]);
+    let name = variable(
+        only(&objects, "Deployment"),
+        "ANNULUS_OPERATOR_ROLE_BINDING",
+    );
+    let bindings = of_kind(&objects, "RoleBinding");
+    let held = bindings.iter().find(|it| it["metadata"]["name"] == *name);
+    assert_eq!(held.unwrap()["roleRef"]["kind"], "ClusterRole");
+    assert_eq!(
+        of_kind(&objects, "ClusterRoleBinding").len(),
+        1,
+        "for machines"
+    );
 }
 
 #[test]
@@ -208,7 +213,7 @@ fn a_namespaced_operator_gets_no_right_elsewhere() {
 
 #[test]
 #[ignore = "needs helm: HELM_BIN"]
-fn what_belongs_to_no_namespace_is_only_read() {
+fn outside_of_namespaces_only_volumes_are_changed() {
     let objects = rendered("annulus-operator", &["--set", "watchNamespaces={a}"]);
     let of_operator = |role: &&&Value| {
         let name = role["metadata"]["name"].as_str().unwrap();
@@ -216,10 +221,11 @@ fn what_belongs_to_no_namespace_is_only_read() {
     };
     let roles = of_kind(&objects, "ClusterRole");
     let role = roles.iter().find(of_operator).unwrap();
-    let get = serde_json::json!([{
-        "apiGroups": [""], "resources": ["nodes", "persistentvolumes"], "verbs": ["get"]
-    }]);
-    assert_eq!(role["rules"], get);
+    let rules = serde_json::json!([
+        {"apiGroups": [""], "resources": ["nodes"], "verbs": ["get", "list"]},
+        {"apiGroups": [""], "resources": ["persistentvolumes"], "verbs": ["get", "list", "patch"]},
+    ]);
+    assert_eq!(role["rules"], rules);
 }
 
 #[test]

@@ -31,6 +31,9 @@ spec:
   replaceAfter: {{ .Values.replaceAfter }}
   approval: {{ .Values.approval }}
   rollout: {{- toYaml .Values.rollout | nindent 4 }}
+  {{- if .Values.paused }}
+  paused: true
+  {{- end }}
   machines: {{ .Values.machines }}
   {{- with .Values.podTemplate }}
   podTemplate: {{- toYaml . | nindent 4 }}

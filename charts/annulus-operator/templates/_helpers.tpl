@@ -54,7 +54,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 
 {{/* What the operator may do with the objects of KVClusters, in each namespace it looks after. */}}
 {{- define "annulus-operator.rules" -}}
-# It changes nothing of a KVCluster but `spec.nodes`, which `kubectl scale` reads.
+# It changes nothing of a KVCluster but its own annotations and finalizer, and `spec.nodes`, which `kubectl scale` reads.
 - apiGroups: [annulus.dev]
   resources: [kvclusters]
   verbs: [get, list, watch, patch]
@@ -73,7 +73,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 # A cluster's first user, `<cluster>-app`.
 - apiGroups: [annulus.dev]
   resources: [kvusers]
-  verbs: [get, list, watch, create]
+  verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [annulus.dev]
   resources: [kvclusters/status, kvkeyspaces/status, kvnodes/status, kvusers/status]
   verbs: [patch]

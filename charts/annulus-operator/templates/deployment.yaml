@@ -59,6 +59,10 @@ spec:
               value: {{ .Values.leaderElection.enabled | quote }}
             - name: ANNULUS_OPERATOR_LEASE_NAME
               value: {{ include "annulus-operator.fullname" . }}
+            {{- if and .Values.watchNamespaces .Values.rbac.create .Values.rbac.nodeReader }}
+            - name: ANNULUS_OPERATOR_ROLE_BINDING
+              value: {{ include "annulus-operator.fullname" . }}-finalizers
+            {{- end }}
             - name: ANNULUS_OPERATOR_NAMESPACE
               valueFrom:
                 fieldRef:

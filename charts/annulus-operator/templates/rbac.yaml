@@ -49,7 +49,7 @@ subjects: {{- list $subject | toYaml | nindent 2 }}
 {{- if .Values.rbac.nodeReader }}
 ---
 # Machines and volumes are cluster-scoped. The operator reads the zones of machines, and whether a machine is gone that had
-# the volume of a node.
+# the volume of a node. It then retains that volume until its replicas are rebuilt.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -57,8 +57,11 @@ metadata:
   labels: {{- include "annulus-operator.labels" . | nindent 4 }}
 rules:
   - apiGroups: [""]
-    resources: [nodes, persistentvolumes]
-    verbs: [get]
+    resources: [nodes]
+    verbs: [get, list]
+  - apiGroups: [""]
+    resources: [persistentvolumes]
+    verbs: [get, list, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -70,6 +73,43 @@ roleRef:
   kind: ClusterRole
   name: {{ $global }}-node-reader
 subjects: {{- list $subject | toYaml | nindent 2 }}
+{{- if .Values.watchNamespaces }}
+---
+# A namespace takes its Roles along. The operator keeps a binding to these rights until it has removed its finalizers there.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ $global }}-finalizers
+  labels: {{- include "annulus-operator.labels" . | nindent 4 }}
+rules:
+  - apiGroups: [annulus.dev]
+    resources: [kvclusters, kvkeyspaces]
+    verbs: [get, list, watch, patch]
+  - apiGroups: [annulus.dev]
+    resources: [kvnodes, kvusers]
+    verbs: [list, delete]
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims]
+    verbs: [list, delete]
+  - apiGroups: [rbac.authorization.k8s.io]
+    resources: [rolebindings]
+    resourceNames: [{{ $name }}-finalizers]
+    verbs: [get, patch]
+{{- range .Values.watchNamespaces }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $name }}-finalizers
+  namespace: {{ . | quote }}
+  labels: {{- include "annulus-operator.labels" $ | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: {{ $global }}-finalizers
+subjects: {{- list $subject | toYaml | nindent 2 }}
+{{- end }}
+{{- end }}
 {{- end }}
 ---
 # The authorities that sign the certificates of clusters are kept beside the operator, and nowhere else.

@@ -34,7 +34,6 @@ use crate::cluster_controller::evictions::Evictions;
 use crate::cluster_controller::foreign_disks::ring_for_pods;
 use crate::cluster_controller::given_up::gives_up;
 use crate::cluster_controller::growth::with_ways_back;
-use crate::cluster_controller::kept_claims::release_kept_claims;
 use crate::cluster_controller::lost_labels::check_labels;
 use crate::cluster_controller::make_room::{Planned, check_instead, make_room, would_be_taken};
 use crate::cluster_controller::new_nodes::needs_its_share;
@@ -77,7 +76,6 @@ pub(crate) async fn apply<N: NodeClient>(
     let mut errors = apply_cluster(cluster, evictions, published, context).await;
     let events = apply_backups(cluster, world, context, &mut errors).await;
     errors.extend(apply_sites(cluster, context).await);
-    errors.extend(release_kept_claims(cluster, &seats, world, &context.client).await);
     let revisions = Revisions::complete(cluster, world, context, &mut errors).await;
     let wanted = wanted_revisions(cluster, &seats);
     for (name, view) in &mut world.nodes {
@@ -370,8 +368,7 @@ impl<'a> Applier<'a> {
         self.write(live, desired, errors).await
     }
 
-    /// Applies a claim, with at least the size that it has already. If the disk can't grow, everything else is applied:
-    /// above all the owner, which decides whether the disk is deleted with the cluster.
+    /// Applies a claim, with at least the size that it has already. If the disk can't grow, everything else is applied.
     async fn apply_claim(
         &self,
         cache: &Cache,

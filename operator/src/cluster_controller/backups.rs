@@ -4,7 +4,7 @@
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::CronJob;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt as _};
 
@@ -13,11 +13,12 @@ use crate::cluster_controller::build::backups;
 use crate::cluster_controller::dereference::ObservedCluster;
 use crate::cluster_controller::pod_state::failed_end;
 use crate::cluster_controller::revisions::usual_image;
-use crate::cluster_controller::stuck_jobs::delete_stuck_jobs;
+use crate::cluster_controller::stuck_jobs::tend_jobs;
 use crate::cluster_controller::validate::ValidCluster;
 use crate::cluster_controller::write_error::WriteError;
 use crate::context::Context;
-use crate::crd::KVCluster;
+use crate::crd::{Backups, KVCluster};
+use crate::lookup::Lookup as _;
 use crate::names;
 use crate::status::{Facts, Reason};
 
@@ -39,14 +40,31 @@ pub(super) async fn apply_backups<N>(
     if let Some(asked) = &cluster.backup {
         let desired = backups(cluster, asked, &usual_image(cluster, world));
         world.backups = to.apply(seen, &desired, errors).await;
-        return match &world.backups {
-            Some(live) => delete_stuck_jobs(live, &context.client, world.seen).await,
-            None => Vec::new(),
-        };
+        let mut faults =
+            Vec::from_iter(missing_claim(asked, context.api(&cluster.namespace)).await);
+        if let Some(live) = &world.backups {
+            faults.extend(tend_jobs(live, &context.client, world.seen).await);
+        }
+        let is_event = |(reason, _): &(Reason, String)| *reason == Reason::BackupJobDeleted;
+        world.backup_obstacle = faults.iter().find(|it| !is_event(it)).cloned();
+        faults.retain(is_event);
+        return faults;
     }
     let name = names::backups(&cluster.name);
     errors.extend(to.remove(seen, &name).await.err());
     Vec::new()
+}
+
+/// Tells if backups are to be made into a claim that does not exist.
+async fn missing_claim(
+    asked: &Backups,
+    claims: Api<PersistentVolumeClaim>,
+) -> Option<(Reason, String)> {
+    let (name, _) = asked.claim().filter(|_| !asked.suspended)?;
+    let is_missing = matches!(claims.find_metadata(name).await, Ok(None));
+    let text =
+        format!("there is no claim {name} in this namespace: create it, or correct spec.backup.to");
+    is_missing.then_some((Reason::BackupCannotStart, text))
 }
 
 /// What a CronJob says of its Jobs.
@@ -140,6 +158,9 @@ pub(super) fn state_of_backups(
         let unasked = (Reason::AsDesired, "the spec asks for no backups".to_owned());
         return cluster.spec.backup.is_none().then_some(unasked);
     };
+    if world.backup_obstacle.is_some() {
+        return world.backup_obstacle.clone();
+    }
     let (jobs, name) = (Jobs::of(schedule), schedule.name_any());
     let last = jobs.scheduled.max(jobs.succeeded);
     if let Some(last) = last.filter(|last| is_to_come(*last, world)) {

@@ -19,6 +19,7 @@ use crate::certificates::Issue;
 use crate::cluster_controller::ReconcileError;
 use crate::cluster_controller::build::{granted, has_certificates};
 use crate::cluster_controller::certify::{AuthoritiesView, Issuing, look_up};
+use crate::cluster_controller::deletion::is_last_run;
 use crate::cluster_controller::ending_claims::{Ending, find_ending_claims};
 use crate::cluster_controller::foreign_disks::{Foreign, find_foreign_disks};
 use crate::cluster_controller::lost_machines::{
@@ -36,6 +37,7 @@ use crate::lookup::Lookup as _;
 use crate::names;
 use crate::node_client::{NodeAddress, NodeClient, NodeReport};
 use crate::objects::Namespaced;
+use crate::status::Reason;
 
 /// Number of nodes that are queried at the same time.
 const CONCURRENT_QUESTIONS: usize = 32;
@@ -65,6 +67,8 @@ pub(crate) struct ObservedCluster {
     pub(crate) issuing: Option<Issuing>,
     /// The CronJob for backups, if they are asked for and it exists. Set by the apply step.
     pub(crate) backups: Option<Arc<CronJob>>,
+    /// Reason why backups can't start. Set by the apply step.
+    pub(crate) backup_obstacle: Option<(Reason, String)>,
 }
 
 impl ObservedCluster {
@@ -97,6 +101,8 @@ pub(crate) struct NodeView {
     pub(crate) zone: Option<String>,
     /// Whether the machine that has the node's disk still exists.
     pub(crate) disk_place: DiskPlace,
+    /// Whether the machine of the node's pod is not ready. Looked up only if the node does not answer.
+    pub(crate) is_machine_down: bool,
     /// Missing machine that the node's claim is bound to, if the node is no member of the ring.
     pub(crate) stranded_on: Option<String>,
     /// Tells what is on the node's disk if its claim is being deleted; `None`: it is not.
@@ -357,7 +363,7 @@ impl NodeView {
 }
 
 /// Reads everything about `cluster` that the other steps need.
-pub(crate) async fn dereference<N: NodeClient>(
+pub(crate) async fn observe<N: NodeClient>(
     cluster: &KVCluster,
     context: &Context<N>,
 ) -> Result<ObservedCluster, ReconcileError> {
@@ -366,11 +372,11 @@ pub(crate) async fn dereference<N: NodeClient>(
     let rings: Api<KVRing> = context.api(&namespace);
     let ring = rings.find(&name).await;
     let ring = ring.map_err(ReconcileError::ReadRing)?;
-    Ok(observe(cluster, ring.as_ref(), context).await)
+    Ok(observe_with(cluster, ring.as_ref(), context).await)
 }
 
 /// Reads everything about `cluster` but its KVRing, which is given. The caches must be filled.
-pub(super) async fn observe<N: NodeClient>(
+pub(super) async fn observe_with<N: NodeClient>(
     cluster: &KVCluster,
     ring: Option<&KVRing>,
     context: &Context<N>,
@@ -413,6 +419,7 @@ pub(super) async fn observe<N: NodeClient>(
         authorities,
         issuing: None,
         backups: None,
+        backup_obstacle: None,
     }
 }
 
@@ -436,6 +443,9 @@ fn left_over<N>(cluster: &KVCluster, ring: Option<&KVRing>, context: &Context<N>
         let owned = pods.filter(|pod| is_still_owned(pod));
         found.extend(owned.map(|pod| described(pod).to_string()));
     }
+    let ending = nodes.values().filter(|view| is_last_run(view, cluster));
+    let ending = ending.filter_map(|view| view.claim.as_deref());
+    found.extend(ending.map(|claim| described(claim).to_string()));
     // The list gets into the status, which must not change because of another order.
     found.sort_unstable();
     found

@@ -26,8 +26,9 @@ use crate::cluster_controller::dereference::{NodeView, ObservedCluster, RingView
 use crate::cluster_controller::destroyed_disks::destroyed_now;
 use crate::cluster_controller::earlier_claims::earlier_claims;
 use crate::cluster_controller::ending_claims::is_empty;
-use crate::cluster_controller::lost_machines::{DiskPlace, disk_place};
+use crate::cluster_controller::lost_machines::{DiskPlace, disk_place, volume_name};
 use crate::cluster_controller::relocating::relocated;
+use crate::cluster_controller::retained_volumes::retain_volume;
 use crate::cluster_controller::rollout_first::after_rollout;
 use crate::cluster_controller::rules::rules;
 use crate::cluster_controller::unheard_owners::held_back;
@@ -162,9 +163,13 @@ async fn give_up_disk<N>(
     {
         return Ok(None);
     }
+    let volume = volume_name(view).unwrap_or_default();
+    retain_volume(volume, &cluster.uid, &context.client).await?;
     delete(&context.api(&cluster.namespace), claim).await?;
     let machine = view.machine().unwrap_or_default();
-    let text = format!("{name} gets an empty disk: its own went with the machine {machine}");
+    let text = format!(
+        "{name} gets an empty disk: its own, the volume {volume}, went with the machine {machine}"
+    );
     Ok(Some((Reason::DiskGivenUp, text)))
 }
 

@@ -27,8 +27,10 @@ use crate::status::listed;
 /// Which nodes may be evicted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Evictions {
-    /// Names of the ring's members, which the budget protects. All other nodes own nothing, and may be evicted.
+    /// Names of the ring's members.
     pub(crate) members: BTreeSet<String>,
+    /// Names of the members that have given all their data away.
+    emptied: BTreeSet<String>,
     /// Reason why no member may be evicted; `None` if one may be, as long as all are ready.
     pub(crate) refused: Option<String>,
     /// Members that can't be relied on, because they lack data.
@@ -40,10 +42,15 @@ pub(crate) struct Evictions {
 }
 
 impl Evictions {
-    /// Returns how many of the members must stay.
+    /// Returns the nodes that the budget protects. All others own nothing, and may be evicted.
+    pub(crate) fn protected(&self) -> Vec<String> {
+        self.members.difference(&self.emptied).cloned().collect()
+    }
+
+    /// Returns how many of the protected nodes must stay.
     pub(crate) fn must_stay(&self) -> usize {
         let spare = usize::from(self.refused.is_none());
-        self.members.len().saturating_sub(spare)
+        self.protected().len().saturating_sub(spare)
     }
 }
 
@@ -72,8 +79,15 @@ pub(crate) fn evictions(cluster: &ValidCluster, world: &ObservedCluster) -> Evic
         listed(&why)
     };
     let all = ring.partitions().get();
+    let emptied = members.clone().filter(|member| {
+        let is_unused = ring
+            .index_of(member.id)
+            .is_some_and(|it| ring.is_unused(it));
+        is_unused && world.nodes.get(&member.name).is_some_and(NodeView::drains)
+    });
     Evictions {
         members: members.map(|member| member.name.clone()).collect(),
+        emptied: emptied.map(|member| member.name.clone()).collect(),
         refused: (short > 0)
             .then(|| format!("{short} of {all} partitions have no replica to spare: {why}"))
             .or(risks_disk.then_some(why)),

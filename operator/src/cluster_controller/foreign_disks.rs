@@ -51,12 +51,12 @@ impl Foreign {
             Self::OtherRing => String::from(
                 "stopped, because the disk holds another ring. To keep the cluster's ring, take the node out of the \
                  spec, or give it a new claim with its own volume or an empty one. To go on with the other ring, set \
-                 storage.whenDeleted to Retain, wait until the claims have no owner, delete the KVCluster, and create \
+                 storage.whenDeleted to Retain, delete the KVCluster, and create \
                  it with only the pools of that ring",
             ),
             Self::Disputed => format!(
                 "stopped, because the disks hold different rings and no KVRing decides between them ({}). {} \
-                 storage.whenDeleted to Retain, wait until the claims have no owner, delete the KVCluster, and create \
+                 storage.whenDeleted to Retain, delete the KVCluster, and create \
                  it with only the pools of one ring, or delete the claims of the other ring",
                 holders(world),
                 advice_to_wait(world).map_or_else(

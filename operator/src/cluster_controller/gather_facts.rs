@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_ring::{NodeId, Placement};
-use annulus_ring_control::{Blocked, Finding, Moving, Plan, Step};
+use annulus_ring_control::{Blocked, Finding, Moving, Plan as RingPlan, Step};
 use itertools::Itertools as _;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use serde_json::Value;
 
 use crate::cluster_controller::ailments::ailments;
 use crate::cluster_controller::apply::seats;
@@ -21,16 +20,16 @@ use crate::cluster_controller::ending_claims::Ending;
 use crate::cluster_controller::evictions::Evictions;
 use crate::cluster_controller::foreign_disks::foreign_disks;
 use crate::cluster_controller::growth::{Growth, growth};
-use crate::cluster_controller::kept_claims::pools_with_owned_claims;
 use crate::cluster_controller::lost_machines::DiskPlace;
 use crate::cluster_controller::missing_pools::{missing_pools, without_pool};
+use crate::cluster_controller::plan::Plan;
 use crate::cluster_controller::pod_state::{
     OUT_OF_MEMORY, is_late, is_over, is_refused, not_ended, not_started, problem, ran_out_of_memory,
 };
 use crate::cluster_controller::ring_facts::ring_facts;
 use crate::cluster_controller::silence::{is_down, silent};
 use crate::cluster_controller::site_joining::site_joining;
-use crate::cluster_controller::validate::{InvalidSpec, ValidCluster};
+use crate::cluster_controller::validate::ValidCluster;
 use crate::cluster_controller::write_error::WriteError;
 use crate::crd::KVCluster;
 use crate::names::{APPROVE_ANNOTATION, DESTROYED_ANNOTATION, POOL_LABEL};
@@ -40,13 +39,12 @@ use crate::status::{Ailments, Facts, Reason, explained, in_words, lasting_kind, 
 /// registry only. Many tools take `Stalled` for final.
 const HALTED_AFTER: SignedDuration = SignedDuration::from_secs(60);
 
+/// Time after which a node that a rollout restarts counts as missing.
+const RESTARTS_WITHIN: SignedDuration = SignedDuration::from_mins(5);
+
 /// Results of a run of the reconcile loop.
 #[derive(Default)]
 pub(crate) struct PassResults {
-    /// Parts of the spec that cannot be carried out.
-    pub(crate) invalid: Vec<InvalidSpec>,
-    /// The spec that was carried out instead.
-    pub(crate) accepted: Option<Value>,
     /// Errors of objects that could not be written.
     pub(crate) errors: Vec<WriteError>,
     /// Events for disks that began to grow automatically, and for Jobs that were deleted.
@@ -64,7 +62,7 @@ pub(crate) struct PassResults {
 }
 
 impl PassResults {
-    fn plan(&self) -> Option<&Plan> {
+    fn plan(&self) -> Option<&RingPlan> {
         self.membership.as_ref()?.plan.as_ref()
     }
 
@@ -94,10 +92,11 @@ impl PassResults {
 /// Gathers the facts that the cluster's status is made from.
 pub(crate) fn gather_facts(
     cluster: &KVCluster,
-    valid: Option<&ValidCluster>,
+    plan: &Plan,
     world: &ObservedCluster,
     round: &PassResults,
 ) -> Facts {
+    let valid = plan.cluster.as_ref();
     let nodes = node_names(valid, world);
     let ring = world.ring.placement();
     let serves = |name: &String| {
@@ -115,7 +114,7 @@ pub(crate) fn gather_facts(
     let due_since = backup_due_since(cluster, world);
     Facts {
         generation: cluster.metadata.generation.unwrap_or_default(),
-        stalled: stalled(valid, world, round, &growth, foreign.clone()),
+        stalled: stalled(plan, world, round, &growth, foreign.clone()),
         retrying: round.errors().find_map(|error| match error {
             WriteError::Unknown { .. } => Some(error.to_string()),
             WriteError::Refused { .. } => None,
@@ -138,11 +137,11 @@ pub(crate) fn gather_facts(
         backups: state_of_backups(cluster, world, due_since),
         backup_due_since: due_since,
         events: round.events(),
-        accepted: round.accepted.clone(),
+        accepted: plan.accepted.clone(),
         site_joining: valid.and_then(|valid| site_joining(cluster, valid, world)),
         disk_sizes: disk_sizes(world),
-        pools_with_owned_claims: pools_with_owned_claims(cluster, valid, world),
-        joining: joining(ring, &nodes),
+        joining: joining(world, &nodes),
+        restarting: restarting(world, &ailments),
         moving: explained_moving(cluster, round, &problems),
         silent: silent(world),
         ailments,
@@ -161,13 +160,23 @@ fn is_ring_unknown(cluster: &KVCluster, world: &ObservedCluster) -> bool {
     }
 }
 
-/// Returns the nodes that are to exist but are not members of the ring yet. The cluster is not degraded if they do not
-/// serve.
-fn joining(ring: Option<&Placement>, nodes: &[String]) -> Vec<String> {
-    let Some(ring) = ring else {
+/// Returns the nodes that are to exist but own nothing yet: they are no members of the ring, or have just become ones.
+/// The cluster is not degraded if they do not serve.
+fn joining(world: &ObservedCluster, nodes: &[String]) -> Vec<String> {
+    let Some(ring) = world.ring.placement() else {
         return Vec::new();
     };
-    let is_new = |name: &&String| ring.nodes().iter().all(|node| node.name != **name);
+    let is_new = |name: &&String| {
+        world.ring.member(name).is_none_or(|member| {
+            let is_starting = world.nodes.get(*name).is_some_and(|view| {
+                !view.serves()
+                    && !view.drains()
+                    && view.report.iter().any(|report| report.id == member.id)
+            });
+            let mut partitions = ring.partitions().ids();
+            is_starting && partitions.all(|it| ring.owner_ids(it).all(|owner| owner != member.id))
+        })
+    };
     nodes.iter().filter(is_new).cloned().collect()
 }
 
@@ -235,7 +244,10 @@ fn problems(world: &ObservedCluster, ailments: &Ailments) -> BTreeMap<String, St
         };
         let foreign = view.foreign.map(|it| it.in_words(world));
         let stuck = || not_started(view.pod.as_deref()?, world.seen);
-        let known = foreign.or(of_pod).or_else(own);
+        let known = foreign
+            .or_else(|| machine_down(view))
+            .or(of_pod)
+            .or_else(own);
         let found = known.or_else(silence).or_else(stuck);
         let pod = view.pod.as_deref();
         if !pod.is_some_and(|pod| ran_out_of_memory(pod, world.seen)) {
@@ -247,6 +259,28 @@ fn problems(world: &ObservedCluster, ailments: &Ailments) -> BTreeMap<String, St
     nodes
         .filter_map(|(name, view)| Some((name.clone(), problem(name, view)?)))
         .collect()
+}
+
+/// Returns what to do about a node whose machine is down.
+fn machine_down(view: &NodeView) -> Option<String> {
+    let machine = view.scheduled_on().filter(|_| view.is_machine_down)?;
+    Some(format!(
+        "its machine {machine} is NotReady: wait for it or bring it back, and delete no pod or claim; if it is gone for \
+         good, run `kubectl delete node {machine}`"
+    ))
+}
+
+/// Returns the nodes that a rollout restarts, as long as nothing speaks against their return.
+fn restarting(world: &ObservedCluster, ailments: &Ailments) -> Vec<String> {
+    let is_planned = |(name, view): &(&String, &NodeView)| {
+        let has_fault = view.is_machine_down
+            || ailments.contains_key(*name)
+            || view.pod.as_deref().and_then(problem).is_some();
+        let mut since = view.missing_since().into_iter();
+        view.is_on_trial() && !has_fault && !since.any(|it| world.has_passed(RESTARTS_WITHIN, it))
+    };
+    let planned = world.nodes.iter().filter(is_planned);
+    planned.map(|(name, _)| name.clone()).collect()
 }
 
 /// Returns what a claim without a disk asks for. Kubernetes does not refuse a storage class that does not exist, but
@@ -301,7 +335,7 @@ fn halted(world: &ObservedCluster) -> Option<(Reason, String)> {
 fn eviction_refused(round: &PassResults) -> Option<String> {
     match &round.evictions {
         Some(evictions) => evictions.refused.clone(),
-        None => Some("the spec can't be carried out: what was allowed before still is".to_owned()),
+        None => Some("the spec is not carried out: what was allowed before still is".to_owned()),
     }
 }
 
@@ -316,12 +350,14 @@ fn disk_sizes(world: &ObservedCluster) -> BTreeMap<String, String> {
 
 /// Returns the problems that only a person can solve: the most serious reason, and a text with all of them.
 fn stalled(
-    valid: Option<&ValidCluster>,
+    wanted: &Plan,
     world: &ObservedCluster,
     round: &PassResults,
     growth: &Growth,
     foreign: Option<(Reason, String)>,
 ) -> Option<(Reason, String)> {
+    let valid = wanted.cluster.as_ref();
+    let paused = "spec.paused is set: lost pods and disks are not replaced, and changes wait";
     let is_paused = valid.is_some_and(|valid| valid.rollout.paused);
     let plan = round.plan();
     let blocked = plan.and_then(|plan| match &plan.step {
@@ -337,13 +373,16 @@ fn stalled(
     let waits = round.moving().and_then(waits_for_a_person);
     let waits = waits.filter(|(reason, _)| foreign.is_none() || *reason != Reason::PlanImpossible);
     let reasons = [
+        wanted
+            .is_paused
+            .then(|| (Reason::Paused, paused.to_owned())),
         unreadable,
         foreign,
         blocked,
         valid.and_then(|valid| missing_pools(valid, world)),
         earlier_claims(round),
         findings.find_map(wish_beyond_the_ring),
-        invalid(round),
+        invalid(wanted),
         waits,
         halted(world).filter(|_| !is_paused),
         refused(round),
@@ -365,14 +404,14 @@ fn earlier_claims(round: &PassResults) -> Option<(Reason, String)> {
 }
 
 /// Returns the errors of the parts of the spec that cannot be carried out.
-fn invalid(round: &PassResults) -> Option<(Reason, String)> {
-    let instead = if round.accepted.is_some() {
+fn invalid(plan: &Plan) -> Option<(Reason, String)> {
+    let instead = if plan.accepted.is_some() {
         "; status.acceptedSpec is carried out until then"
     } else {
         ""
     };
-    let text = format!("{}{instead}", round.invalid.iter().join("; "));
-    (!round.invalid.is_empty()).then_some((Reason::InvalidSpec, text))
+    let text = format!("{}{instead}", plan.invalid.iter().join("; "));
+    (!plan.invalid.is_empty()).then_some((Reason::InvalidSpec, text))
 }
 
 /// Returns the objects that the API server refuses. Only the first gets its full message, because the others are mostly

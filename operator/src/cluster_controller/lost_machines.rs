@@ -2,7 +2,7 @@
 //! the machine.
 //!
 //! This takes clear evidence: no machine takes the node's pod, its volume can be reached from one machine alone, and
-//! that machine does not exist. An error is no evidence, nor is a refused request. A network disk outlives its machine,
+//! no machine fits its node affinity. An error is no evidence, nor is a refused request. A network disk outlives its machine,
 //! even where each machine is a zone of its own. How long this state has to last, and who is replaced when, is decided
 //! by `annulus_ring_control`.
 //!
@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_ring::Placement;
 use k8s_openapi::api::core::v1::{Node, NodeSelectorTerm, PersistentVolume};
-use kube::api::Api;
+use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt};
 
 use crate::cluster_controller::dereference::NodeView;
@@ -21,6 +21,8 @@ use crate::cluster_controller::pod_state::is_unscheduled;
 use crate::lookup::Lookup as _;
 
 const HOST_LABEL: &str = "kubernetes.io/hostname";
+/// The only field of a machine that a node affinity can ask for.
+const NAME_FIELD: &str = "metadata.name";
 
 /// What is known about the machine that has a node's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,9 +38,12 @@ pub(crate) enum DiskPlace {
     Gone,
 }
 
-/// Finds the nodes whose disk was lost with its machine.
+/// Finds the nodes whose machine is down, and those whose disk was lost with its machine.
 pub(crate) async fn find_lost_machines(nodes: &mut BTreeMap<String, NodeView>, client: &Client) {
     for view in nodes.values_mut() {
+        if let Some(machine) = view.scheduled_on().filter(|_| view.report.is_none()) {
+            view.is_machine_down = is_down(machine, client).await;
+        }
         view.disk_place = if view.report.is_some() || view.scheduled_on().is_some() {
             DiskPlace::There
         } else if view.pod.as_deref().is_some_and(is_unscheduled) {
@@ -47,6 +52,14 @@ pub(crate) async fn find_lost_machines(nodes: &mut BTreeMap<String, NodeView>, c
             DiskPlace::Unknown
         };
     }
+}
+
+/// Whether Kubernetes says that a machine is not ready.
+async fn is_down(machine: &str, client: &Client) -> bool {
+    let machine = Api::<Node>::all(client.clone()).find(machine).await;
+    let conditions = machine.ok().flatten().and_then(|it| it.status?.conditions);
+    let mut conditions = conditions.iter().flatten();
+    conditions.any(|it| it.type_ == "Ready" && it.status != "True")
 }
 
 /// Finds the nodes that can't join the ring, because their claim is bound to a machine that Kubernetes does not have.
@@ -71,10 +84,9 @@ pub(crate) async fn find_stranded_newcomers(
     }
 }
 
-/// Returns the one host that the node's volume asks for, if no machine has that name.
+/// Returns the one host that the node's volume asks for, if no machine fits it.
 ///
-/// The record of a node's machine is deleted when the node leaves. A host name mostly is the machine's name, but need
-/// not be, so this is too little evidence to act on.
+/// The record of a node's machine is deleted when the node leaves, so this is too little evidence to act on.
 async fn missing_host(view: &NodeView, client: &Client) -> kube::Result<Option<String>> {
     let Some(volume) = volume_name(view) else {
         return Ok(None);
@@ -84,9 +96,7 @@ async fn missing_host(view: &NodeView, client: &Client) -> kube::Result<Option<S
     let Some(host) = volume.as_ref().and_then(|it| only_host(it, None)) else {
         return Ok(None);
     };
-    let machines: Api<Node> = Api::all(client.clone());
-    let machine = machines.find_metadata(host).await?;
-    Ok(machine.is_none().then(|| host.to_owned()))
+    Ok((!exists(host, client).await?).then(|| host.value.to_owned()))
 }
 
 /// Looks for the machine that has the disk of a node whose pod no machine takes.
@@ -95,18 +105,46 @@ pub(crate) async fn disk_place(view: &NodeView, client: &Client) -> DiskPlace {
         return DiskPlace::Unknown;
     };
     let volumes: Api<PersistentVolume> = Api::all(client.clone());
-    match volumes.find(volume).await {
-        Ok(Some(volume)) if is_on_one_machine(&volume, machine) => {}
-        Ok(Some(_)) => return DiskPlace::There,
+    let volume = match volumes.find(volume).await {
+        Ok(Some(volume)) => volume,
         Ok(None) => return DiskPlace::Unknown,
         Err(error) => return unanswered(&error),
+    };
+    let Some(host) = only_host(&volume, Some(machine)) else {
+        return DiskPlace::There;
+    };
+    // A machine that has just registered again may still lack the label of its storage driver.
+    for host in [
+        host,
+        Host {
+            key: NAME_FIELD,
+            value: machine,
+        },
+    ] {
+        match exists(host, client).await {
+            Ok(true) => return DiskPlace::There,
+            Ok(false) => {}
+            Err(error) => return unanswered(&error),
+        }
     }
+    DiskPlace::Gone
+}
+
+/// The one machine that a volume asks for, by a label or by its name.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Host<'a> {
+    key: &'a str,
+    value: &'a str,
+}
+
+/// Whether any machine fits.
+async fn exists(Host { key, value }: Host<'_>, client: &Client) -> kube::Result<bool> {
     let machines: Api<Node> = Api::all(client.clone());
-    match machines.find_metadata(machine).await {
-        Ok(Some(_)) => DiskPlace::There,
-        Ok(None) => DiskPlace::Gone,
-        Err(error) => unanswered(&error),
+    if key == NAME_FIELD {
+        return Ok(machines.find_metadata(value).await?.is_some());
     }
+    let labelled = ListParams::default().labels(&format!("{key}={value}"));
+    Ok(!machines.list_metadata(&labelled).await?.items.is_empty())
 }
 
 /// Returns the volume with the node's identity, and the machine that the node ran on with it.
@@ -116,7 +154,8 @@ fn disk(view: &NodeView) -> Option<(&str, &str)> {
     is_own.then_some((volume_name(view)?, view.machine()?))
 }
 
-fn volume_name(view: &NodeView) -> Option<&str> {
+/// Returns the volume that the node's claim is bound to.
+pub(super) fn volume_name(view: &NodeView) -> Option<&str> {
     view.claim.as_deref()?.spec.as_ref()?.volume_name.as_deref()
 }
 
@@ -130,31 +169,29 @@ fn unanswered(error: &kube::Error) -> DiskPlace {
     }
 }
 
-/// Whether a volume that was used on `machine` can be used nowhere else.
-fn is_on_one_machine(volume: &PersistentVolume, machine: &str) -> bool {
-    only_host(volume, Some(machine)).is_some()
-}
-
 /// Returns the only machine that can use a volume, if it has one. `machine` is where it was used, if that is known.
-fn only_host<'a>(volume: &'a PersistentVolume, machine: Option<&str>) -> Option<&'a str> {
+fn only_host<'a>(volume: &'a PersistentVolume, machine: Option<&str>) -> Option<Host<'a>> {
     let spec = volume.spec.as_ref();
     let affinity = spec.and_then(|spec| spec.node_affinity.as_ref());
     let ways = affinity.and_then(|affinity| affinity.required.as_ref());
     let ways = ways.map_or(&[][..], |it| it.node_selector_terms.as_slice());
-    let hosts: Option<BTreeSet<&str>> = ways.iter().map(|way| host(way, machine)).collect();
+    let hosts: Option<BTreeSet<Host<'_>>> = ways.iter().map(|way| host(way, machine)).collect();
     hosts.filter(|hosts| hosts.len() == 1)?.pop_first()
 }
 
 /// Returns the one machine that a selector term asks for; `None` if it does not name one. Some storage drivers have
 /// their own label for a machine's name.
-fn host<'a>(term: &'a NodeSelectorTerm, machine: Option<&str>) -> Option<&'a str> {
+fn host<'a>(term: &'a NodeSelectorTerm, machine: Option<&str>) -> Option<Host<'a>> {
     let labels = term.match_expressions.iter().flatten();
     let mut asked = labels.chain(term.match_fields.iter().flatten());
     let names_one = |key: &str, value: &str| {
         key == HOST_LABEL || (Some(value) == machine && !key.to_lowercase().ends_with("zone"))
     };
     asked.find_map(|it| match it.values.as_deref()? {
-        [only] if it.operator == "In" && names_one(&it.key, only) => Some(only.as_str()),
+        [only] if it.operator == "In" && names_one(&it.key, only) => Some(Host {
+            key: &it.key,
+            value: only,
+        }),
         _ => None,
     })
 }
@@ -174,7 +211,7 @@ mod tests {
         let is_local = |terms: Value| {
             let affinity = json!({"required": {"nodeSelectorTerms": terms}});
             let volume = json!({"spec": {"nodeAffinity": affinity}});
-            is_on_one_machine(&serde_json::from_value(volume).unwrap(), "m1")
+            only_host(&serde_json::from_value(volume).unwrap(), Some("m1")).is_some()
         };
         assert!(is_local(json!([one(HOST_LABEL, &["m1.example"])])));
         assert!(is_local(json!([one("topology.topolvm.io/node", &["m1"])])));
@@ -188,6 +225,6 @@ mod tests {
         let zone = one("topology.ebs.csi.aws.com/zone", &["m1"]);
         assert!(!is_local(json!([zone])), "each machine may be a zone");
         assert!(!is_local(json!([])));
-        assert!(!is_on_one_machine(&PersistentVolume::default(), "m1"));
+        assert!(only_host(&PersistentVolume::default(), Some("m1")).is_none());
     }
 }

@@ -8,8 +8,7 @@ use crate::crd::KVCluster;
 use crate::names::{CLUSTER_LABEL, FIELD_MANAGER};
 
 /// Whether garbage collection has still to delete the object, because the KVCluster that owned it is gone. `uid` is
-/// that of the present KVCluster of this name. Using such an object would be a race against its deletion, and with
-/// `whenDeleted: Delete` one for each single disk.
+/// that of the present KVCluster of this name. Using such an object would be a race against its deletion.
 pub(crate) fn is_left_over<K: Resource>(object: &K, uid: &str) -> bool {
     let kind = KVCluster::kind(&());
     object
@@ -30,7 +29,7 @@ pub(super) fn is_still_owned(pod: &Pod) -> bool {
 }
 
 /// Whether the object does not belong to the cluster: it is another cluster's, or was not made by the operator. The
-/// label tells, and without it the owner. Claims that outlive their cluster have no owner: they belong to it if the
+/// label tells, and without it the owner. Claims have no owner: they belong to the cluster if the
 /// operator has written them before.
 ///
 /// People may also make claims beforehand, for example from snapshots. These have no labels at all, while the claims of

@@ -14,14 +14,18 @@ use crate::context::Context;
 use crate::crd::KVCluster;
 use crate::names::POOL_NODES_ANNOTATION;
 
-/// Returns the cluster with the valid number in `spec.nodes`, and writes it. If the write fails, only programs that
-/// read the field are affected.
-pub(crate) async fn scaled<N>(cluster: &KVCluster, context: &Context<N>) -> KVCluster {
-    let (nodes, of_pool) = in_step(cluster).unzip();
+/// Returns the cluster with the valid number in `spec.nodes`.
+pub(crate) fn scaled(cluster: &KVCluster) -> KVCluster {
     let mut scaled = cluster.clone();
-    scaled.spec.nodes = nodes;
+    scaled.spec.nodes = in_step(cluster).map(|(nodes, _)| nodes);
+    scaled
+}
+
+/// Writes the valid number into `spec.nodes`. If that fails, only programs that read the field are affected.
+pub(crate) async fn note_scale<N>(cluster: &KVCluster, context: &Context<N>) {
+    let (nodes, of_pool) = in_step(cluster).unzip();
     if nodes == cluster.spec.nodes && of_pool == noted(cluster) {
-        return scaled;
+        return;
     }
     let note = of_pool.map(|nodes| nodes.to_string());
     let patch = json!({
@@ -29,7 +33,6 @@ pub(crate) async fn scaled<N>(cluster: &KVCluster, context: &Context<N>) -> KVCl
         "spec": {"nodes": nodes},
     });
     amend(cluster, patch, "spec.nodes", context).await;
-    scaled
 }
 
 /// Returns the valid number of nodes, and the number in the pool. `None` if several pools have nodes: then each pool's

@@ -1,4 +1,5 @@
-//! Deletes a scheduled Job of backups that would never end, since no further backup begins until it has.
+//! Finds a scheduled Job of backups that can't start, and deletes one that would never end, since no further backup begins
+//! until it has.
 //!
 //! Invariants: a Job is left alone while its pod runs, however long that takes. So are Jobs that people have made, such
 //! as restores: the CronJob does not list them as active.
@@ -14,50 +15,50 @@ use kube::{Client, ResourceExt as _};
 
 use crate::cluster_controller::apply::if_unchanged;
 use crate::cluster_controller::ownership::is_owned_by;
-use crate::cluster_controller::pod_state::phase;
+use crate::cluster_controller::pod_state::{is_idle, is_over, not_started, problem};
 use crate::lookup::Lookup as _;
 use crate::names;
 use crate::status::Reason;
 
-/// Time that a Job gets to start a pod, and to end once its result is known.
-const PATIENCE: SignedDuration = SignedDuration::from_secs(600);
+/// Time that a Job gets to end once its result is known.
+const ENDS_WITHIN: SignedDuration = SignedDuration::from_secs(600);
+/// Time that a Job gets to have a pod, and the pod to find a machine and its image.
+const STARTS_WITHIN: SignedDuration = SignedDuration::from_secs(30);
 
 /// Label that Kubernetes gives the pods of a Job: the Job's uid.
 const JOB_LABEL: &str = "batch.kubernetes.io/controller-uid";
 
-/// Deletes the active Jobs of a CronJob that are stuck. Returns an event for each.
+/// Looks after the active Jobs of a CronJob. Returns what is wrong with each: it was deleted, or can't start.
 ///
 /// Failures are only logged, because a cluster must not count as stalled if the operator lacks the rights for Jobs.
-pub(super) async fn delete_stuck_jobs(
+pub(super) async fn tend_jobs(
     schedule: &CronJob,
     client: &Client,
     now: Timestamp,
 ) -> Vec<(Reason, String)> {
     let status = schedule.status.as_ref();
     let active = status.and_then(|status| status.active.as_deref());
-    let mut events = Vec::new();
+    let mut faults = Vec::new();
     for job in active.unwrap_or_default() {
         let Some(name) = job.name.as_deref() else {
             continue;
         };
-        match delete_if_stuck(schedule, name, client, now).await {
-            Ok(Some(why)) => events.push((Reason::BackupJobDeleted, format!("{name}: {why}"))),
-            Ok(None) => {}
-            Err(error) => {
-                tracing::warn!(job = name, %error, "a Job of backups is not deleted if it is stuck");
+        match tend(schedule, name, client, now).await {
+            Ok(fault) => {
+                faults.extend(fault.map(|(reason, why)| (reason, format!("{name}: {why}"))));
             }
+            Err(error) => tracing::warn!(job = name, %error, "cannot look after a Job of backups"),
         }
     }
-    events
+    faults
 }
 
-/// Deletes a Job if it is stuck. Returns why it was deleted; `None` if it was not.
-async fn delete_if_stuck(
+async fn tend(
     schedule: &CronJob,
     name: &str,
     client: &Client,
     now: Timestamp,
-) -> Result<Option<&'static str>, kube::Error> {
+) -> Result<Option<(Reason, String)>, kube::Error> {
     let namespace = schedule.namespace().unwrap_or_default();
     let jobs: Api<Job> = Api::namespaced(client.clone(), &namespace);
     let job = jobs.find(name).await?;
@@ -66,14 +67,14 @@ async fn delete_if_stuck(
     };
     let why = if lingers(&job, now) {
         "it is over, but one of its pods does not end"
-    } else if is_outdated(&job, schedule) {
-        let pods = pods_of(&job, Api::namespaced(client.clone(), &namespace)).await?;
-        if !fails_to_start(&job, &pods, now) {
-            return Ok(None);
-        }
-        "its pod does not start, and the spec has changed since"
     } else {
-        return Ok(None);
+        let pods = pods_of(&job, Api::namespaced(client.clone(), &namespace)).await?;
+        match obstacle(&job, &pods, now) {
+            Some(_) if is_outdated(&job, schedule) => {
+                "its pod does not start, and the spec has changed since"
+            }
+            obstacle => return Ok(obstacle.map(|why| (Reason::BackupCannotStart, why))),
+        }
     };
     let unchanged = DeleteParams {
         preconditions: if_unchanged(&job).preconditions,
@@ -82,7 +83,7 @@ async fn delete_if_stuck(
     };
     jobs.delete(name, &unchanged).await?;
     tracing::info!(job = name, %namespace, "a Job of backups is deleted: {why}");
-    Ok(Some(why))
+    Ok(Some((Reason::BackupJobDeleted, why.to_owned())))
 }
 
 /// Returns the pods of a Job that are not being deleted. The cache has only those of nodes.
@@ -103,7 +104,7 @@ fn lingers(job: &Job, now: Timestamp) -> bool {
     conditions.unwrap_or_default().iter().any(|it| {
         matches!(it.type_.as_str(), "SuccessCriteriaMet" | "FailureTarget")
             && it.status == "True"
-            && is_long_ago(it.last_transition_time.as_ref(), now)
+            && has_passed(ENDS_WITHIN, it.last_transition_time.as_ref(), now)
     })
 }
 
@@ -115,20 +116,24 @@ fn is_outdated(job: &Job, schedule: &CronJob) -> bool {
     job.annotations().get(names::REVISION) != wanted
 }
 
-/// Returns whether a Job has long waited for its pod to start, or for its first pod to be admitted.
-///
-/// A Job that pauses between two attempts does neither.
-fn fails_to_start(job: &Job, pods: &[Pod], now: Timestamp) -> bool {
+/// Returns why a Job's pod does not start, or that it has none; `None` if it may yet start, or pauses between attempts.
+fn obstacle(job: &Job, pods: &[Pod], now: Timestamp) -> Option<String> {
+    let is_due = |made: Option<Time>| has_passed(STARTS_WITHIN, made.as_ref(), now);
     if pods.is_empty() {
-        let failed = job.status.as_ref().and_then(|status| status.failed);
-        let made = job.metadata.creation_timestamp.as_ref();
-        return failed.unwrap_or(0) == 0 && is_long_ago(made, now);
+        let status = job.status.clone().unwrap_or_default();
+        let has_tried = status.failed.max(status.succeeded).unwrap_or(0) > 0;
+        let text = format!(
+            "it has no pod: see `kubectl describe job {}`",
+            job.name_any()
+        );
+        return (!has_tried && is_due(job.creation_timestamp())).then_some(text);
     }
-    pods.iter().any(|pod| {
-        phase(pod) == Some("Pending") && is_long_ago(pod.metadata.creation_timestamp.as_ref(), now)
-    })
+    let mut waiting = pods
+        .iter()
+        .filter(|pod| is_idle(pod) && !is_over(pod) && is_due(pod.creation_timestamp()));
+    waiting.find_map(|pod| problem(pod).or_else(|| not_started(pod, now)))
 }
 
-fn is_long_ago(time: Option<&Time>, now: Timestamp) -> bool {
-    time.is_some_and(|time| now.duration_since(time.0) >= PATIENCE)
+fn has_passed(time: SignedDuration, since: Option<&Time>, now: Timestamp) -> bool {
+    since.is_some_and(|since| now.duration_since(since.0) >= time)
 }

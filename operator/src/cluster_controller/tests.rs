@@ -16,6 +16,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use super::accept::accept;
+use super::drive_membership::drive_membership;
 use super::*;
 use crate::context::{Backoff, Figures, Turns, Watching};
 use crate::crd::{Approval, DesiredNodeState, KVNode, KVRing, OperationType, RetentionPolicy};
@@ -29,6 +31,7 @@ use crate::watches::Cache;
 
 mod backups;
 mod cut_off;
+mod deletion;
 mod disks;
 mod encryption;
 mod ending_claims;
@@ -43,10 +46,12 @@ mod made_anew;
 mod moving;
 mod new_nodes;
 mod other_tools;
+mod paused;
 mod places;
 mod pools;
 mod refusals;
 mod requests;
+mod restarts;
 mod rollout;
 mod rollout_search;
 mod scale;
@@ -77,11 +82,12 @@ impl Lab {
             serde_json::to_value(fixtures::cluster(nodes)).unwrap(),
         );
         for (machine, zone) in [("m0", "a"), ("m1", "b"), ("m2", "c")] {
-            let labels = json!({"topology.kubernetes.io/zone": zone});
+            let labels =
+                json!({"topology.kubernetes.io/zone": zone, "kubernetes.io/hostname": machine});
             lab.api.put(
                 "nodes",
                 json!({
-                    "apiVersion": "meta.k8s.io/v1", "kind": "PartialObjectMetadata",
+                    "apiVersion": "v1", "kind": "Node",
                     "metadata": {"name": machine, "labels": labels}
                 }),
             );
@@ -271,7 +277,8 @@ impl Lab {
 
     /// Deletes all objects whose owner does not exist any more.
     fn collect_garbage(&self) {
-        const KINDS: [&str; 9] = [
+        const KINDS: [&str; 10] = [
+            "kvusers",
             "kvrings",
             "kvnodes",
             "persistentvolumeclaims",

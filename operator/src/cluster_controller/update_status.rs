@@ -5,9 +5,8 @@ use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::Api;
-use kube::runtime::events::{Event, EventType};
 use kube::runtime::reflector::ObjectRef;
-use kube::{Client, Resource, ResourceExt};
+use kube::{Client, ResourceExt};
 
 use crate::cluster_controller::ReconcileError;
 use crate::cluster_controller::dereference::{NodeView, ObservedCluster};
@@ -15,9 +14,9 @@ use crate::cluster_controller::encryption_progress::went_by;
 use crate::cluster_controller::lost_machines::DiskPlace;
 use crate::cluster_controller::pod_state::OUT_OF_MEMORY;
 use crate::cluster_controller::repairs::{is_any_member_unheard, is_progress, repairs_needed};
-use crate::cluster_controller::write_error::{ObjectName, WriteError, namespace_ends};
 use crate::context::Context;
 use crate::crd::{KVCluster, KVClusterStatus, KVNode, KVNodeStatus, NodePhase, int64};
+use crate::events;
 use crate::lookup::Lookup as _;
 use crate::names;
 use crate::node_client::{NodeClient, NodeReport};
@@ -26,10 +25,6 @@ use crate::status::{EventLevel, Facts, Reason, changes_to_tell, is_news, milesto
 
 const MIB_64: u64 = 64 << 20;
 const GIB: u64 = 1 << 30;
-/// Most bytes that the API server accepts in an event's note.
-const LONGEST_NOTE: usize = 1_024;
-/// Most bytes that the API server accepts in an event's action.
-const LONGEST_ACTION: usize = 128;
 /// Number of nodes whose statuses are written at the same time.
 const CONCURRENT_WRITES: usize = 16;
 
@@ -55,7 +50,7 @@ pub(crate) async fn update_status<N: NodeClient>(
     // A refused write of a node's status must not prevent that of the cluster.
     let nodes = update_nodes(cluster, (world, facts), figures_are_due, context).await;
     if old != Some(&new) && is_news {
-        let written = write_status(cluster, |_| new.clone(), &context.client).await;
+        let written = write_status(cluster, &new, &context.client).await;
         if !written.map_err(ReconcileError::WriteStatus)? {
             return Ok(());
         }
@@ -76,20 +71,20 @@ pub(crate) async fn update_status<N: NodeClient>(
     nodes
 }
 
-/// Writes the status that `new` makes of the API server's present one. Returns false if the cluster is gone.
-pub(super) async fn write_status(
+/// Writes the cluster's status. Returns false if the cluster is gone.
+async fn write_status(
     cluster: &KVCluster,
-    new: impl FnOnce(KVClusterStatus) -> KVClusterStatus,
+    new: &KVClusterStatus,
     client: &Client,
 ) -> kube::Result<bool> {
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
     let clusters: Api<KVCluster> = Api::namespaced(client.clone(), &namespace);
     let now = clusters.find(&name).await?;
     // A successor of the same name would take this one's ring and accepted spec for its own.
-    let Some(now) = now.filter(|now| now.uid() == cluster.uid()) else {
+    if now.is_none_or(|now| now.uid() != cluster.uid()) {
         return Ok(false);
-    };
-    apply_status(&clusters, &name, &new(now.status.unwrap_or_default())).await
+    }
+    apply_status(&clusters, &name, new).await
 }
 
 /// Publishes an event for each node that was killed for memory, unless its status says so already.
@@ -112,36 +107,15 @@ fn tells_kill(problem: Option<&String>) -> bool {
     problem.is_some_and(|problem| problem.contains(OUT_OF_MEMORY))
 }
 
-/// Publishes an event. Failures are ignored, because repeating the whole run would not be worth it.
 async fn publish<N>(cluster: &KVCluster, reason: Reason, message: &str, context: &Context<N>) {
-    let event = Event {
-        type_: match reason.level() {
-            EventLevel::Warning => EventType::Warning,
-            EventLevel::Silent | EventLevel::Normal => EventType::Normal,
-        },
-        reason: reason.as_str().to_owned(),
-        note: Some(cut(message, LONGEST_NOTE).to_owned()),
-        // For some minutes Kubernetes merges events of the same reason and action, and keeps the first text. So the
-        // text is part of the action.
-        action: match cut(message, LONGEST_ACTION) {
-            "" => "Reconcile".to_owned(),
-            words => words.to_owned(),
-        },
-        secondary: None,
-    };
-    let (recorder, about) = (&context.recorder, cluster.object_ref(&()));
-    match recorder.publish(&event, &about).await {
-        Err(error) if !namespace_ends(&error) => {
-            let error = WriteError::new(ObjectName::new("Event", event.reason), &error);
-            tracing::warn!(%error, "cannot publish an event");
-        }
-        _ => {}
-    }
-}
-
-/// Returns the beginning of a text, with at most this many bytes.
-fn cut(text: &str, bytes: usize) -> &str {
-    &text[..text.floor_char_boundary(bytes)]
+    let is_warning = reason.level() == EventLevel::Warning;
+    events::publish(
+        &context.recorder,
+        cluster,
+        (reason.as_str(), is_warning),
+        message,
+    )
+    .await;
 }
 
 /// Writes the statuses of nodes that have news. If figures are due, writes those of all nodes.
@@ -282,15 +256,7 @@ fn coarse(bytes: u64, old: i64, unit: u64) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{GIB, coarse, cut, int64};
-
-    #[test]
-    fn a_text_is_cut_between_characters() {
-        assert_eq!(cut("größer", 3), "gr");
-        assert_eq!(cut("größer", 5), "grö");
-        assert_eq!(cut("größer", 100), "größer");
-        assert_eq!(cut("", 4), "");
-    }
+    use super::{GIB, coarse, int64};
 
     #[test]
     fn a_size_that_swings_around_a_boundary_stays_as_it_was_said() {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use annulus_proto::admin::v1::{Access, Grant, TokenIssuer, User};
 use futures::{FutureExt, StreamExt, stream};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use kube::api::Api;
@@ -23,10 +24,11 @@ use crate::cluster_controller::validate::ValidCluster;
 use crate::cluster_controller::write_error::{WriteError, described};
 use crate::context::Context;
 use crate::crd::{ClientEncryption, KVUser, KVUserStatus, UserAccess, UserRight};
+use crate::events::publish_readiness;
 use crate::names;
 use crate::node_client::{NodeAddress, NodeClient};
 use crate::objects::apply_status;
-use crate::status::listed;
+use crate::status::{Readiness, listed};
 
 /// Number of nodes that are told about users at the same time.
 const CONCURRENT_HANDOVERS: usize = 16;
@@ -81,12 +83,8 @@ pub(crate) async fn refuse_users<N>(
 ) -> Vec<WriteError> {
     let mut errors = Vec::new();
     for user in users_of(name, namespace, &context.cache.users) {
-        let status = KVUserStatus {
-            observed_generation: user.metadata.generation.unwrap_or_default(),
-            ready: false,
-            problem: Some(why.to_owned()),
-            secret: user.status.as_ref().and_then(|old| old.secret.clone()),
-        };
+        let problem = (Readiness::ClusterNotReady, why.to_owned());
+        let status = status_of(&user, Some(problem), (context.now)());
         errors.extend(write_status(&user, &status, context).await.err());
     }
     errors
@@ -318,13 +316,11 @@ async fn admit<N>(
     let unknown = (!unaware.is_empty()).then(|| format!("not known to {}", listed(unaware)));
     let reserved = reserved_name(user);
     let may_write = unaware.is_empty() && reserved.is_none();
-    let problem = reserved.or(unknown).or_else(|| tokens.problem(user));
-    let mut new = KVUserStatus {
-        observed_generation: user.metadata.generation.unwrap_or_default(),
-        ready: problem.is_none(),
-        problem,
-        secret: old.secret.clone(),
-    };
+    let refused = |why| (Readiness::Refused, why);
+    let problem = (reserved.map(refused))
+        .or(unknown.map(|why| (Readiness::Retrying, why)))
+        .or_else(|| tokens.problem(user).map(refused));
+    let mut new = status_of(user, problem, (context.now)());
     let is_same_user =
         old.observed_generation == new.observed_generation && old.secret.as_ref() == Some(&wanted);
     if is_same_user && old != new {
@@ -340,11 +336,28 @@ async fn admit<N>(
             Ok(()) => new.secret = Some(wanted),
             Err(error) => {
                 let advice = "if somebody else has a Secret of the user's name, rename that";
-                (new.ready, new.problem) = (false, Some(format!("{error}; {advice}")));
+                let problem = refused(format!("{error}; {advice}"));
+                new = status_of(user, Some(problem), (context.now)());
             }
         }
     }
     write_status(user, &new, context).await.and(written)
+}
+
+/// Returns the status of a user with this problem, or with none.
+fn status_of(user: &KVUser, problem: Option<(Readiness, String)>, now: Timestamp) -> KVUserStatus {
+    let old = user.status.clone().unwrap_or_default();
+    let generation = user.metadata.generation;
+    let (reason, message) = problem
+        .clone()
+        .unwrap_or((Readiness::AsWanted, String::new()));
+    KVUserStatus {
+        observed_generation: generation.unwrap_or_default(),
+        ready: problem.is_none(),
+        conditions: vec![reason.condition(message, (&old.conditions, generation), now)],
+        problem: problem.map(|(_, why)| why),
+        secret: old.secret,
+    }
 }
 
 /// Returns why a user gets no Secret: it would take the place of a context key, of this cluster or another one.
@@ -386,5 +399,12 @@ async fn write_status<N>(
     let users: Api<KVUser> = context.api(&user.namespace().unwrap_or_default());
     let written = apply_status(&users, &user.name_any(), new).await;
     written.map_err(|error| WriteError::of(user, &error))?;
+    let old = user
+        .status
+        .as_ref()
+        .map_or_default(|it| it.conditions.as_slice());
+    for condition in &new.conditions {
+        publish_readiness(&context.recorder, user, old, condition).await;
+    }
     Ok(())
 }

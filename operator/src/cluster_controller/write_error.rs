@@ -7,6 +7,8 @@ use kube::core::Status;
 use kube::{Resource, ResourceExt as _};
 use thiserror::Error;
 
+use crate::lookup::namespace_ends;
+
 /// Kind and name of an object.
 #[derive(Debug, Display, PartialEq, Eq, Hash)]
 #[display("{kind} {name}")]
@@ -111,6 +113,9 @@ fn remedy(object: &ObjectName, status: &Status) -> &'static str {
     let mut causes = status.details.iter().flat_map(|details| &details.causes);
     let is_invalid = status.code == 422 && causes.any(|cause| !cause.field.is_empty());
     match object.kind.as_str() {
+        "PersistentVolume" => {
+            "let the operator patch volumes, or delete the node's claim and pod yourself"
+        }
         _ if !is_invalid => "see the quotas, LimitRanges and admission policies of the namespace",
         "Service" => {
             "correct the KVCluster; if that is right, delete the Service, which is recreated with another address"
@@ -121,16 +126,6 @@ fn remedy(object: &ObjectName, status: &Status) -> &'static str {
         "Pod" | "PersistentVolumeClaim" => "correct the KVCluster",
         _ => "see where the value of that field comes from",
     }
-}
-
-/// Whether nothing can be created any more because the namespace is being deleted. That needs no attention, because the
-/// cluster is deleted with it.
-pub(crate) fn namespace_ends(error: &kube::Error) -> bool {
-    let kube::Error::Api(status) = error else {
-        return false;
-    };
-    let mut causes = status.details.iter().flat_map(|details| &details.causes);
-    causes.any(|cause| cause.reason == "NamespaceTerminating")
 }
 
 #[cfg(test)]

@@ -9,8 +9,12 @@ use super::Resources;
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Backups {
-    /// Where they are kept, such as `s3://bucket/prefix`, or `claim://name/folder` in a volume claim of the namespace.
-    #[schemars(length(max = 512), regex(pattern = r"^(s3|claim)://[^/]+(/.*)?$"))]
+    /// Where they are kept, such as `s3://bucket/prefix`, `gs://bucket/prefix`, `az://container/prefix`, or
+    /// `claim://name/folder` in a volume claim of the namespace.
+    #[schemars(
+        length(max = 512),
+        regex(pattern = r"^(s3|gs|az|claim)://[^/]+(/.*)?$")
+    )]
     pub to: String,
     /// When one is made, in UTC and as in a CronJob; every night at two when absent.
     #[serde(
@@ -41,6 +45,14 @@ pub struct Backups {
     /// Suspends the schedule.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub suspended: bool,
+}
+
+impl Backups {
+    /// Returns the claim that they are kept in, and the folder there; `None` for an object store.
+    pub(crate) fn claim(&self) -> Option<(&str, &str)> {
+        let place = self.to.strip_prefix("claim://")?;
+        Some(place.split_once('/').unwrap_or((place, "")))
+    }
 }
 
 fn default_schedule() -> String {

@@ -193,6 +193,10 @@ pub struct KVClusterSpec {
     #[serde(default)]
     pub rollout: Rollout,
 
+    /// Makes the operator change nothing until it is unset: it only reports, and tells nodes about their users.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub paused: bool,
+
     /// Whether two nodes may run on one machine.
     #[serde(default)]
     pub machines: Machines,
@@ -251,6 +255,10 @@ pub struct Rollout {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub restart: Option<String>,
+    /// Seconds for which a stopping node still takes new connections, until load balancers send none; 3 when absent.
+    #[serde(rename = "stopDelaySeconds", skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 600))]
+    pub stop_delay_seconds: Option<i64>,
 }
 
 /// Whether data moves without approval.

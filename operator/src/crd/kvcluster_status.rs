@@ -52,10 +52,6 @@ pub struct KVClusterStatus {
     #[schemars(length(max = 64))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub pools: Vec<PoolStatus>,
-    /// Pools with claims that Kubernetes would delete with the cluster. A pool stays listed after a change of
-    /// `whenDeleted` to `Retain` until none of its claims names the cluster as its owner.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub pools_with_owned_claims: Vec<String>,
     /// The spec that is carried out: `spec`, but for the parts that cannot be. Those are as they were
     /// before, and named in the condition `Stalled`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -13,7 +13,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use strum::Display;
 
-use crate::crd::kvcluster::{copies, name_or_number};
+use crate::crd::kvcluster::{RetentionPolicy, copies, name_or_number};
 
 /// CEL: what is named stays.
 const NAME_STAYS: &str = "self.cluster == oldSelf.cluster && has(self.name) == has(oldSelf.name) \
@@ -38,7 +38,7 @@ const CACHE_STAYS: &str = "has(self.evict) == has(oldSelf.evict)";
     namespaced,
     status = "KVKeyspaceStatus",
     derive = "PartialEq",
-    doc = "A group of keys of a KVCluster, under one set of rules. Deleting it deletes its keys.",
+    doc = "A group of keys of a KVCluster, under one set of rules.",
     printcolumn(
         name = "Cluster",
         type_ = "string",
@@ -133,6 +133,10 @@ pub struct KVKeyspaceSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1_048_576))]
     pub max_bytes: Option<i64>,
+
+    /// What becomes of the keys when this object is deleted; `Retain` when absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub when_deleted: Option<RetentionPolicy>,
 }
 
 /// How concurrent writes are resolved. Immutable.

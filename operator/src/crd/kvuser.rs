@@ -2,6 +2,7 @@
 //!
 //! People make them; the operator answers with a Secret of the same name, and has all nodes know them.
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -93,13 +94,15 @@ pub enum UserRight {
 }
 
 /// What became of a user.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct KVUserStatus {
     /// The `metadata.generation` that this status speaks of.
     pub observed_generation: i64,
     /// The Secret is there, and all nodes that serve know the user as the spec has it.
     pub ready: bool,
+    /// `Ready`: the same, as tools read it.
+    pub conditions: Vec<Condition>,
     /// What is missing, in words.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,

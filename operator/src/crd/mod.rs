@@ -52,18 +52,17 @@ pub use traces::Traces;
 /// Every CRD as (file name, YAML).
 pub fn all() -> Vec<(&'static str, String)> {
     vec![
-        ("kvclusters.yaml", cluster_manifest()),
-        ("kvkeyspaces.yaml", manifest(KVKeyspace::crd())),
+        ("kvclusters.yaml", manifest(unready(KVCluster::crd()))),
+        ("kvkeyspaces.yaml", manifest(unready(KVKeyspace::crd()))),
         ("kvnodes.yaml", manifest(KVNode::crd())),
         ("kvrings.yaml", manifest(KVRing::crd())),
-        ("kvusers.yaml", manifest(KVUser::crd())),
+        ("kvusers.yaml", manifest(unready(KVUser::crd()))),
     ]
 }
 
-/// The CRD of KVClusters. A new one says at once that nobody has looked at it: without any status
-/// kstatus would call it done, and `helm install --wait` would not wait.
-fn cluster_manifest() -> String {
-    let mut crd = KVCluster::crd();
+/// Makes a new object say at once that nobody has looked at it: without any status kstatus would call it done, and
+/// `helm install --wait` would not wait.
+fn unready(mut crd: CustomResourceDefinition) -> CustomResourceDefinition {
     let mut status = crd
         .spec
         .versions
@@ -80,7 +79,7 @@ fn cluster_manifest() -> String {
         "message": "no operator has looked at it yet",
         "lastTransitionTime": "1970-01-01T00:00:00Z",
     }]})));
-    manifest(crd)
+    crd
 }
 
 /// The CRD as YAML, with the formats removed that the API server does not know.

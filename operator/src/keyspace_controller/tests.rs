@@ -3,13 +3,16 @@
 use annulus_proto::kv::v1::Keyspace;
 use kube::runtime::{reflector, watcher};
 use parking_lot::Mutex;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::*;
 use crate::fake_api::FakeApi;
 use crate::fake_clock::{CLOCK, PASSED, pass, set_clock};
 use crate::fixtures;
 use crate::metrics::Metrics;
+use crate::names::KEYSPACE_FINALIZER as FINALIZER;
+
+mod succession;
 
 /// A node that has these keyspaces. It refuses every change if `refuses` is set.
 #[derive(Clone, Default)]
@@ -68,6 +71,14 @@ impl KeyspaceClient for FakeNode {
     }
 }
 
+/// Makes a spec say that its keys are deleted with it, unless it says something else.
+fn disposable(spec: &Value) -> Value {
+    let mut spec = spec.clone();
+    let fields = spec.as_object_mut().unwrap();
+    fields.entry("whenDeleted").or_insert(json!("Delete"));
+    spec
+}
+
 #[derive(Default)]
 struct Lab {
     api: FakeApi,
@@ -120,7 +131,7 @@ impl Lab {
                     "deletionTimestamp": deleted,
                     "finalizers": held["metadata"]["finalizers"],
                 },
-                "spec": spec,
+                "spec": disposable(spec),
                 "status": held["status"],
             }),
         );
@@ -154,6 +165,7 @@ impl Lab {
         let context = KeyspaceContext {
             client: self.api.client(),
             nodes: self.node.clone(),
+            recorder: Recorder::new(self.api.client(), "test".into()),
             safe: Safe::default(),
             now: || CLOCK.get(),
             passed: || PASSED.get(),
@@ -490,7 +502,7 @@ impl Lab {
     fn add(&self, name: &str, spec: &Value) {
         let object = json!({
             "apiVersion": "annulus.dev/v1alpha1", "kind": "KVKeyspace",
-            "metadata": {"name": name, "generation": 1}, "spec": spec,
+            "metadata": {"name": name, "generation": 1}, "spec": disposable(spec),
         });
         self.api.put("kvkeyspaces", object);
     }
@@ -506,49 +518,7 @@ impl Lab {
         self.mark_deleted(name);
         self.run_for(name).await;
         pass(30);
-        assert_eq!(self.run_for(name).await.0, json!([]));
+        assert!(self.run_for(name).await.0[0].is_null());
         self.api.remove("kvkeyspaces", name);
     }
-}
-
-#[tokio::test]
-async fn a_renamed_object_hands_its_keyspace_over() {
-    let lab = Lab::new();
-    lab.run().await;
-    let manager = lab.node.keyspaces.lock()[0].managed_by.clone();
-    for (old, new, ttl) in [("sessions", "second", 60), ("second", "third", 90)] {
-        let spec = json!({"cluster": "orders", "name": "sessions", "defaultTtlSeconds": ttl});
-        lab.add(new, &spec);
-        lab.delete_fully(old).await;
-        assert_eq!(lab.node.keyspaces.lock().len(), 1, "the keys are gone");
-        assert_eq!(lab.run_for(new).await.1["status"], "True");
-        assert_eq!(lab.rules().default_ttl, Some(ttl));
-        let asked_as = lab.node.keyspaces.lock()[0].managed_by.clone();
-        assert_eq!(asked_as, manager, "nodes refuse another manager");
-    }
-    lab.add(
-        "elsewhere",
-        &json!({"cluster": "carts", "name": "sessions"}),
-    );
-    lab.add("other", &json!({"cluster": "orders"}));
-    lab.delete_fully("third").await;
-    assert_eq!(*lab.node.keyspaces.lock(), []);
-}
-
-#[tokio::test]
-async fn a_rename_that_is_taken_back_soon_keeps_the_keys() {
-    let lab = Lab::new();
-    lab.run().await;
-    let spec = json!({"cluster": "orders", "name": "sessions"});
-    lab.add("second", &spec);
-    lab.mark_deleted("sessions");
-    // As long as the old object is there, the rollback can't create it again.
-    assert_eq!(lab.run().await.0, json!([]));
-    lab.api.remove("kvkeyspaces", "sessions");
-    assert_eq!(lab.run_for("second").await.1["status"], "True");
-    pass(20);
-    lab.add("sessions", &spec);
-    lab.delete_fully("second").await;
-    assert_eq!(lab.node.keyspaces.lock().len(), 1, "the keys are gone");
-    assert_eq!(lab.run().await.1["status"], "True");
 }

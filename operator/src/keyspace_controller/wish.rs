@@ -3,8 +3,7 @@
 use annulus_proto::kv::v1::{Keyspace, KeyspaceRules};
 use kube::ResourceExt;
 
-use crate::crd::{ConflictPolicy, Durability, KVCluster, KVKeyspace};
-use crate::names::SUCCEEDS_ANNOTATION;
+use crate::crd::{ConflictPolicy, Durability, KVCluster, KVKeyspace, RetentionPolicy};
 
 /// Default limit of a value's size in bytes.
 const MAX_VALUE_BYTES: u64 = 1 << 20;
@@ -32,36 +31,56 @@ pub(super) fn name(keyspace: &KVKeyspace) -> String {
     name.unwrap_or_else(|| keyspace.name_any())
 }
 
-/// Returns the identifier of the keyspace's manager, as nodes are told. If the cluster's disks come from another
-/// namespace, `held` has the identifier that the object had there, and that one stays. So does that of an
-/// object which has handed the keyspace over to this one: nodes accept no other.
-pub(super) fn manager(keyspace: &KVKeyspace, held: Option<&Keyspace>) -> String {
-    let (namespace, name) = (
-        keyspace.namespace().unwrap_or_default(),
-        keyspace.name_any(),
-    );
-    let succeeds = keyspace.annotations().get(SUCCEEDS_ANNOTATION);
-    let is_own = |it: &&String| {
-        it.starts_with("KVKeyspace ")
-            && (it.ends_with(&format!("/{name}")) || succeeds == Some(*it))
-    };
-    let former = held.map(|held| &held.managed_by).filter(is_own);
-    former
-        .cloned()
-        .unwrap_or_else(|| format!("KVKeyspace {namespace}/{name}"))
+/// Whether the deletion of the object has to wait for the nodes.
+pub(super) fn needs_finalizer(keyspace: &KVKeyspace) -> bool {
+    let is_always_there = ALWAYS_THERE.contains(&name(keyspace).as_str());
+    is_always_there || keyspace.spec.when_deleted == Some(RetentionPolicy::Delete)
 }
 
-/// Returns the object that takes over the keyspace of a deleted one: the oldest that asks for it and is not deleted.
-pub(super) fn successor<'a>(deleted: &KVKeyspace, all: &'a [KVKeyspace]) -> Option<&'a KVKeyspace> {
-    let keyspace = name(deleted);
-    if ALWAYS_THERE.contains(&keyspace.as_str()) {
-        return None; // it keeps its keys, and any object can adopt it
-    }
-    let asking = all.iter().filter(|other| {
-        let is_same = other.spec.cluster == deleted.spec.cluster && name(other) == keyspace;
+/// Returns the identifier of the keyspace's manager, as nodes are told. They accept no other than the first, so it stays
+/// when another object takes over, or the cluster's disks move to another namespace.
+pub(super) fn manager(keyspace: &KVKeyspace, held: Option<&Keyspace>) -> String {
+    let former = held.map(|held| &held.managed_by);
+    let former = former.filter(|it| named_object(it).is_some()).cloned();
+    let namespace = keyspace.namespace().unwrap_or_default();
+    former.unwrap_or_else(|| format!("KVKeyspace {namespace}/{}", keyspace.name_any()))
+}
+
+/// Returns the name of the object in a manager's identifier; `None` if the manager is no KVKeyspace.
+pub(super) fn named_object(manager: &str) -> Option<&str> {
+    Some(manager.strip_prefix("KVKeyspace ")?.split_once('/')?.1)
+}
+
+/// Returns the object that manages the keyspace of this one: of those that ask for it, the one that the nodes name, or
+/// else the oldest.
+pub(super) fn owner<'a>(
+    keyspace: &'a KVKeyspace,
+    named: &str,
+    all: &'a [KVKeyspace],
+) -> Option<&'a KVKeyspace> {
+    asking(keyspace, all).min_by_key(|it| {
+        (
+            it.name_any() != named,
+            it.creation_timestamp(),
+            it.name_any(),
+        )
+    })
+}
+
+/// Whether another object takes over the keyspace of a deleted one.
+pub(super) fn has_successor(deleted: &KVKeyspace, all: &[KVKeyspace]) -> bool {
+    asking(deleted, all).next().is_some()
+}
+
+/// Returns the objects that ask for the same keyspace as this one, and are not deleted.
+fn asking<'a>(
+    keyspace: &'a KVKeyspace,
+    all: &'a [KVKeyspace],
+) -> impl Iterator<Item = &'a KVKeyspace> {
+    all.iter().filter(move |other| {
+        let is_same = other.spec.cluster == keyspace.spec.cluster && name(other) == name(keyspace);
         is_same && other.metadata.deletion_timestamp.is_none()
-    });
-    asking.min_by_key(|other| (other.creation_timestamp(), other.name_any()))
+    })
 }
 
 /// Returns the wanted keyspace with all of its rules. A rule that was removed from the object has its default again.

@@ -50,6 +50,11 @@ impl Ailment {
         }
     }
 
+    /// Whether a node with this problem lacks some of its data.
+    pub(crate) fn lacks_data(self) -> bool {
+        matches!(self, Self::MendsCopies | Self::LacksWrites)
+    }
+
     fn words(self) -> &'static str {
         match self {
             Self::DiskHangs => "its disk hangs",

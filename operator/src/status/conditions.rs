@@ -318,7 +318,7 @@ fn degraded(facts: &Facts) -> Verdict {
     let apart = apart.filter(|_| grave.is_none());
     match (&facts.ring, apart.or_else(|| facts.ailing(|_| true))) {
         (None, _) => verdict(false, Reason::NotFounded, NO_RING),
-        (Some(_), _) if !facts.all_ready() => {
+        (Some(_), _) if !facts.all_ready() && !facts.is_restarting() => {
             let (reason, message) = facts.not_serving();
             verdict(true, reason, message)
         }
@@ -364,7 +364,7 @@ fn fully_replicated(facts: &Facts, ring: &RingFacts) -> Verdict {
         let text = format!("{below} of {all} partitions lack a replica; {why}");
         return verdict(false, Reason::CopiesMissing, text);
     }
-    match facts.ailing(|it| matches!(it, Ailment::MendsCopies | Ailment::LacksWrites)) {
+    match facts.ailing(Ailment::lacks_data) {
         Some((reason, nodes)) => verdict(false, reason, nodes),
         None => if_told(facts, verdict(true, Reason::AllCopies, "")),
     }
@@ -450,7 +450,7 @@ fn encrypted(facts: &Facts) -> Verdict {
 
 fn backups_failing(facts: &Facts) -> Verdict {
     match &facts.backups {
-        Some((reason, text)) => verdict(*reason == Reason::BackupMissing, *reason, text.clone()),
+        Some((reason, text)) => verdict(*reason != Reason::AsDesired, *reason, text.clone()),
         None => unknown(Reason::Retrying, "there is no CronJob to look at"),
     }
 }

@@ -1,6 +1,6 @@
 //! The facts that a cluster's status is made from.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use annulus_ring::RingEpoch;
@@ -26,8 +26,10 @@ pub(crate) struct Facts {
     pub(crate) nodes: Vec<String>,
     /// Names of those nodes that serve.
     pub(crate) ready: Vec<String>,
-    /// Names of those nodes that are not in the ring yet.
+    /// Names of those nodes that own nothing yet.
     pub(crate) joining: Vec<String>,
+    /// Names of those nodes that a rollout restarts as planned.
+    pub(crate) restarting: Vec<String>,
     /// What the cluster waits for as a new site; `None` if it is none, or has joined.
     pub(crate) site_joining: Option<SiteJoining>,
     /// Change of the ring that is under way, if any.
@@ -72,8 +74,6 @@ pub(crate) struct Facts {
     pub(crate) accepted: Option<Value>,
     /// Size of the claims in each pool, by the pool's name.
     pub(crate) disk_sizes: BTreeMap<String, String>,
-    /// Pools with claims that Kubernetes would delete with the cluster.
-    pub(crate) pools_with_owned_claims: BTreeSet<String>,
     /// Events to publish for what the run did.
     pub(crate) events: Vec<(Reason, String)>,
 }
@@ -162,6 +162,12 @@ impl Facts {
 
     /// Returns why nodes do not serve, as exactly as is known, with a text that lists them.
     pub(crate) fn not_serving(&self) -> (Reason, String) {
+        if self.is_restarting() {
+            return (
+                Reason::RollingOut,
+                format!("restarting: {}", listed(self.missing_names())),
+            );
+        }
         let text = format!("not serving: {}", self.missing());
         if let Some(ailment) = self.keeps_from_serving() {
             return (ailment.reason(), text);
@@ -178,6 +184,12 @@ impl Facts {
         };
         let zones = listed(away.keys().map(|zone| format!("zone {zone}")));
         (reason, format!("no node serves in {zones}; {text}"))
+    }
+
+    /// Whether one node does not serve, and that is the one which a rollout restarts.
+    pub(crate) fn is_restarting(&self) -> bool {
+        let only = self.missing_names().exactly_one();
+        only.is_ok_and(|name| self.restarting.contains(name))
     }
 
     /// Returns the most serious problem that keeps a node from serving; `None` unless each missing node has one.
@@ -234,6 +246,12 @@ impl Facts {
     pub(crate) fn is_moving(&self) -> bool {
         let phase = self.moving.as_ref().map(|moving| moving.phase);
         matches!(phase, Some(Phase::Moving | Phase::Joining))
+    }
+
+    /// Whether the cluster is at rest, and all nodes say that their replicas are intact.
+    pub(crate) fn is_whole(&self) -> bool {
+        let lacks_data = self.ailing(Ailment::lacks_data);
+        self.steady() && self.silent.is_empty() && lacks_data.is_none()
     }
 
     /// Whether the cluster is in its desired state, and nothing is under way.

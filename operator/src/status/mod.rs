@@ -10,6 +10,7 @@ mod events;
 mod facts;
 mod operation;
 mod pace;
+mod readiness;
 mod reason;
 mod report;
 
@@ -18,5 +19,6 @@ pub(crate) use events::changes_to_tell;
 pub(crate) use facts::{Facts, Reach, RingFacts, SiteJoining, explained, listed};
 pub(crate) use operation::{lasting_kind, milestones};
 pub(crate) use pace::is_news;
+pub(crate) use readiness::Readiness;
 pub(crate) use reason::{ConditionType, EventLevel, Reason, conditions_page};
 pub(crate) use report::report;

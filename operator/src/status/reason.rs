@@ -76,7 +76,7 @@ impl ConditionType {
                 "Nodes and the operator authenticate each other by certificates, and refuse whoever has none. Clients are treated as spec.tls.clients says."
             }
             Self::BackupsFailing => {
-                "A scheduled backup has failed or is twelve hours late, and none has succeeded since. The cluster may be ready all the same."
+                "Scheduled backups can't start, or one has failed or is twelve hours late, and none has succeeded since. The cluster may be ready all the same."
             }
         }
     }
@@ -159,11 +159,11 @@ reasons! {
     CopiesMended, Warning, "A node repairs replicas that were damaged or lost, from the others. They answer nothing meanwhile.", "Wait, and lose no further disk. If it lasts, bring back the nodes that are down.";
     WritesMissed, Warning, "A node was down for so long that hints do not cover all that it missed. Anti-entropy repairs the rest.", "Wait, and lose no further disk. `repairsNeeded` of its KVNode says how many comparisons are left.";
     MachineGone, Warning, "The machine that had the disk of a node is gone from Kubernetes. After spec.replaceAfter the disk is given up: the node gets an empty one, and its replicas are rebuilt.", "Lose no further machine. If the message says what holds it up, see to that; to have it done at once, name the node's identity in the annotation annulus.dev/destroyed-disks.";
-    DiskGivenUp, Warning, "The claim to a disk that went with its machine was deleted.", "None needed.";
+    DiskGivenUp, Warning, "The claim to a disk that went with its machine was deleted. Its volume is retained until all replicas are whole.", "None needed.";
     UnknownDisk, Warning, "The annotation annulus.dev/destroyed-disks names an identity that the ring does not have: it is mistyped, that of an empty disk, or replaced by now. The message of Degraded says so, too.", "Name the identity that Degraded calls lost. Remove those that have been replaced.";
     DiskAnswers, Warning, "The annotation annulus.dev/destroyed-disks named the disk of a member that answers. The operator takes it out: otherwise the disk would be given up at the next restart of its node.", "Check that you named the right identity. If the disk is lost later, name it again. If the event repeats, a tool keeps the annotation as it is: remove it there before a node restarts.";
     ForeignDisk, Warning, "A node has a disk of another ring, or of another node. It is given no placement, and is stopped if it would serve beside the ring of the cluster. Its disk is kept.", "Decide which data is to stay, and take one of the ways that the message names: see [a wrong disk](recovery.md).";
-    RollingOut, Normal, "A changed spec reaches the nodes: their pods are recreated one at a time.", "Wait, or set the spec back.";
+    RollingOut, Normal, "A changed spec reaches the nodes: their pods are recreated one at a time. The cluster counts as degraded only if a restart fails or takes over five minutes.", "Wait, or set the spec back.";
     RolloutFinished, Normal, "All nodes run what the spec asks for.", "None needed.";
     RolloutHalted, Warning, "A node that was recreated from the changed spec does not run. No node that serves follows; those go on as they were.", "See why the pod that the message names does not run. Correct the spec, or set it back: the node follows by itself. If it refuses the data of a newer program, see [the way back](running.md#upgrades-and-the-way-back).";
     GrowingDisks, Normal, "Disks grow to what storage.size asks for.", "Wait, or set the size back. If it lasts, the message quotes the storage driver, if it says why.";
@@ -179,7 +179,7 @@ reasons! {
     ComparedInTime, Silent, "Every partition was compared within the bound.", "None needed.";
     ComparisonsOverdue, Warning, "Nodes have not compared some partitions with their other owners within the bound.", "Are those owners away? Otherwise see background_share and the comparisons' metrics of the nodes that the message names.";
     OneNodeMayGo, Silent, "Without any one node, every partition has as many replicas left as requests need.", "None needed.";
-    NoCopyToSpare, Silent, "Without one more node, some partitions would have fewer replicas than requests need. Evictions are refused, and drains wait.", "Wait until the nodes that the message names are healthy. Where requests always need every replica (replicationFactor 1, consistency all), delete the pod by hand.";
+    NoCopyToSpare, Silent, "Without one more node, some partitions would have fewer replicas than requests need. Evictions are refused, and drains wait.", "Wait until the nodes that the message names are healthy. Where requests always need every replica (replicationFactor 1, consistency all), empty the node first, or delete the pod by hand.";
     ConnectionsPlain, Silent, "Connections between nodes are not encrypted, and nodes trust whoever reaches their ports 9602 and 9603.", "Set spec.tls.nodes to Required, or let NetworkPolicies keep everybody but the nodes and the operator from these ports.";
     EncryptionChanging, Normal, "Nodes go from plain to encrypted connections, or back, one stage after the other. Requests go on.", "Wait: a stage takes up to two minutes, after all pods were recreated. If it lasts, see to the nodes that the message names: do they answer, and does their image support TLS?";
     PlainStillTaken, Normal, "Nodes speak TLS, and accept plain connections as well.", "Set spec.tls.nodes to Required.";
@@ -210,7 +210,9 @@ reasons! {
     RingUnreadable, Warning, "The KVRing cannot be read.", "Delete the KVRing: it is rebuilt from what the nodes hold.";
     DuplicateIdentity, Warning, "Two nodes have the same identity: one disk is a copy of another.", "Delete the claim of the copy.";
     BackupMissing, Warning, "The Job of a scheduled backup has failed, or has not been made or has not ended twelve hours after it was due, and no backup has succeeded since. Or the last Job is dated in the future, so that further ones may be left out.", "[Find out why](alerts.md#annulusbackupmissing). Then wait for the next backup, or [start one](backups.md#on-kubernetes).";
+    BackupCannotStart, Warning, "The claim for backups does not exist, or the Job of a scheduled backup gets no pod that runs.", "See to what the message says. After a change of spec.backup, the next backup begins by itself.";
     BackupJobDeleted, Warning, "A scheduled Job of backups would never have ended, and kept the next one from beginning. The operator has deleted it.", "See with `annulus backup list` whether its backup is there. The next one [begins by itself](backups.md#on-kubernetes).";
+    Paused, Warning, "spec.paused is set. The operator replaces no pod or disk, moves no data and renews no certificate. It reports, and tells nodes about their users.", "Unset it when you have finished. Drain no machine meanwhile: the disruption budget stays as it was.";
     ObjectRefused, Warning, "An object of the cluster is refused. It stays as it is; healing, moves and all other objects go on.", "The message says who refuses it and why: a quota, an admission policy, an invalid value, a storage class that cannot grow, or an object of the same name that belongs to somebody else. Fix that, or set the spec back.";
     Retrying, Silent, "Something failed for the moment and is being tried again.", "Wait; if it lasts, see the message.";
 }

@@ -35,7 +35,6 @@ pub(crate) fn report(
         operation: operation(facts, old.operation.as_ref(), now),
         backup_due_since: facts.backup_due_since.map(Time),
         pools: pools(facts),
-        pools_with_owned_claims: facts.pools_with_owned_claims.iter().cloned().collect(),
         accepted_spec: facts.accepted.clone().or_else(|| old.accepted_spec.clone()),
     }
 }

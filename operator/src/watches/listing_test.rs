@@ -10,6 +10,8 @@ use futures::FutureExt;
 use http::{Request, Response, Uri};
 use kube::Client;
 use kube::client::Body;
+use kube::runtime::events::Recorder;
+use kube::runtime::reflector::store::Writer;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -20,7 +22,6 @@ use crate::clock;
 use crate::cluster_controller::Safe;
 use crate::context::Watching;
 use crate::keyspace_controller::KeyspaceContext;
-use crate::metrics::Metrics;
 use crate::node_client::GrpcNodeClient;
 
 /// Runs the loop of KVKeyspaces for ten minutes, with an API server that answers with these codes and documents.
@@ -38,13 +39,14 @@ where
     let context = Arc::new(KeyspaceContext {
         passed: clock::passed,
         watching: Watching::default(),
+        recorder: Recorder::new(client.clone(), "test".into()),
         client,
         nodes: GrpcNodeClient,
         safe: Safe::new("default"),
         now: clock::now,
     });
-    let metrics = Arc::new(Metrics::new());
-    let running = run_keyspaces(None, context, metrics, CancellationToken::new());
+    let (writer, ended) = (Writer::default(), futures::stream::empty());
+    let running = run_keyspaces(None, writer, context, ended, CancellationToken::new());
     let ended = timeout(Duration::from_secs(600), Box::pin(running)).await;
     assert!(ended.is_err(), "the loop has ended by itself");
 }

@@ -1,5 +1,5 @@
-//! A cluster that is deleted and recreated at once reuses the disks that were kept, and so its ring. The deletion can't
-//! overtake a change to `whenDeleted: Retain`. While the cluster runs, only one node at a time can be evicted.
+//! A cluster that is deleted and recreated at once reuses the disks that were kept, and so its ring. Its last spec
+//! decides whether they are kept. While the cluster runs, only one node at a time can be evicted.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use annulus_e2e::{
     workload::{Workload, read_back},
 };
 use anyhow::{Context, Result, ensure};
-use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
 use kube::{
     Api,
-    api::{DeleteParams, EvictParams},
+    api::{DeleteParams, EvictParams, ListParams},
 };
 use serde_json::json;
 
@@ -44,47 +44,59 @@ async fn a_cluster_made_anew_has_the_keys_of_the_old_one() -> Result<()> {
             read_back(&nodes, &account.acknowledged).await
         })
         .await?;
-        one_node_at_a_time(&namespace, &cluster).await
+        one_node_at_a_time(&namespace, &cluster).await?;
+
+        ask_for_deletion(&cluster).await?;
+        let clusters = annulus_api(&namespace, "KVCluster");
+        clusters.delete("orders", &DeleteParams::default()).await?;
+        let claims: Api<PersistentVolumeClaim> = namespace.api();
+        eventually("the claims are gone", FOUNDING, || async {
+            let left = claims.list(&ListParams::default()).await?.items.len();
+            ensure!(
+                left == 0 && clusters.get_opt("orders").await?.is_none(),
+                "{left} are left"
+            );
+            Ok(())
+        })
+        .await
     })
     .await
 }
 
-/// Lets the cluster own its claims, takes that back, and deletes the cluster as soon as Kubernetes allows it.
-async fn delete_right_after_a_change_to_retain(cluster: &KvCluster) -> Result<()> {
-    let pool = |policy: &str| {
-        let storage = json!({"size": "1Gi", "whenDeleted": policy});
-        json!({"name": "default", "nodes": 3, "storage": storage})
-    };
-    let set = |pools| cluster.patch(json!({"spec": {"pools": pools}}));
+async fn when_deleted(cluster: &KvCluster, policy: &str) -> Result<()> {
+    let storage = json!({"size": "1Gi", "whenDeleted": policy});
+    let pool = json!({"name": "default", "nodes": 3, "storage": storage});
+    cluster.patch(json!({"spec": {"pools": [pool]}})).await
+}
+
+/// Makes the claims go with the cluster, and waits until the operator has seen that.
+async fn ask_for_deletion(cluster: &KvCluster) -> Result<()> {
+    when_deleted(cluster, "Delete").await?;
     let clusters = annulus_api(cluster.namespace(), "KVCluster");
-    let delete = async |how: DeleteParams| clusters.delete("orders", &how).await.map(drop);
-
-    set(json!([pool("Delete")])).await?;
-    eventually("the claims have an owner", NOTICE, || async {
-        let status = cluster.status().await?;
-        ensure!(status["poolsWithOwnedClaims"][0] == "default", "{status}");
-        Ok(())
+    eventually("the cluster has the finalizer", NOTICE, || async {
+        clusters
+            .get("orders")
+            .await?
+            .metadata
+            .finalizers
+            .context("it has none")
     })
-    .await?;
-    delete(DeleteParams::background().dry_run()).await?;
+    .await
+    .map(drop)
+}
 
-    // The operator refuses so many nodes, and with them the change to `Retain`.
-    let large = |name: &str| json!({"name": name, "nodes": 1000});
-    let changed = json!([pool("Retain"), large("a"), large("b")]);
-    let removed = json!([large("a"), large("b"), large("c")]);
-    for pools in [changed, removed] {
-        set(pools).await?;
-        for how in [DeleteParams::background(), DeleteParams::foreground()] {
-            let refusal = delete(how).await.err().context("it was deleted")?;
-            let is_explained = refusal.to_string().contains("would be deleted with");
-            ensure!(is_explained, "{refusal}");
-        }
-    }
-    delete(DeleteParams::orphan().dry_run()).await?;
-
-    set(json!([pool("Retain")])).await?;
-    eventually("the cluster can be deleted", NOTICE, || async {
-        Ok(delete(DeleteParams::background()).await?)
+/// Takes `Delete` back while the operator is paused, and deletes the cluster in the foreground.
+async fn delete_right_after_a_change_to_retain(cluster: &KvCluster) -> Result<()> {
+    ask_for_deletion(cluster).await?;
+    cluster.patch(json!({"spec": {"paused": true}})).await?;
+    when_deleted(cluster, "Retain").await?;
+    let clusters = annulus_api(cluster.namespace(), "KVCluster");
+    clusters
+        .delete("orders", &DeleteParams::foreground())
+        .await?;
+    eventually("the cluster is gone", FOUNDING, || async {
+        ensure!(clusters.get_opt("orders").await?.is_none(), "it is there");
+        Ok(())
     })
     .await
 }

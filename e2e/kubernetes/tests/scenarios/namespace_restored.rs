@@ -55,12 +55,7 @@ async fn a_cluster_whose_objects_were_restored_serves_its_users() -> Result<()> 
         })
         .await?;
         cluster.await_ready(FOUNDING).await?;
-        kubectl(&[
-            "wait",
-            "kvuser/orders-app",
-            "--for=jsonpath={.status.ready}=true",
-        ])
-        .await?;
+        kubectl(&["wait", "kvuser/orders-app", "--for=condition=Ready"]).await?;
         let said = application::run(&cluster, "orders-app", &["get", "greeting"], |_| {}).await?;
         ensure!(said.trim() == "hello", "{said}");
         orphans_are_taken_over(&cluster).await

@@ -8,6 +8,7 @@ use annulus_ring::{
 };
 use itertools::Itertools as _;
 
+use crate::availability::NO_ZONE;
 use crate::moving::Kind;
 use crate::moving::join_barrier::{awaits_disk, passes};
 use crate::moving::losses::{Losses, elapsed, is_due};
@@ -191,7 +192,9 @@ impl TargetBuilder<'_> {
         let is_own = self.observed.report_of(member).is_some();
         let is_settled = |node: &&ObservedNode| {
             let placed = node.placed_since;
-            placed.is_none_or(|since| elapsed(since, self.observed) >= SETTLED_AFTER)
+            // A node without a zone has left none, and so won't return to one.
+            member.zone.0 == NO_ZONE
+                || placed.is_none_or(|since| elapsed(since, self.observed) >= SETTLED_AFTER)
         };
         let zone = seen.filter(|node| is_own && is_settled(node));
         let zone = zone.and_then(|node| node.zone.clone());

@@ -77,8 +77,7 @@ fn pod_metadata(cluster: &ValidCluster) -> ObjectMeta {
 }
 
 fn pod(cluster: &ValidCluster, asked: &Backups, image: &str) -> PodSpec {
-    let claim = asked.to.strip_prefix("claim://");
-    let claim = claim.map(|claim| claim.split_once('/').unwrap_or((claim, "")));
+    let claim = asked.claim();
     let place = match claim {
         Some((_, folder)) => format!("{MOUNT}/{folder}"),
         None => asked.to.clone(),

@@ -1,8 +1,6 @@
 //! The volume claim of a node: its disk, and so its identity.
 //!
-//! With `whenDeleted: Retain` it has no owner, and garbage collection never takes it. With
-//! `Delete` it is owned by the KVCluster, not by the KVNode: deleting a KVNode by hand must
-//! heal, not lose data.
+//! It has no owner, so garbage collection never takes it: see `deletion`.
 
 use std::collections::BTreeMap;
 
@@ -12,23 +10,18 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt as _;
 
-use crate::cluster_controller::build::{NodeSource, cluster_owner, node_meta};
+use crate::cluster_controller::build::{NodeSource, node_meta};
 use crate::cluster_controller::units::bytes;
 use crate::cluster_controller::validate::ValidCluster;
-use crate::crd::RetentionPolicy;
 use crate::names;
 
 /// Returns the node's volume claim.
 pub(crate) fn claim(cluster: &ValidCluster, source: &NodeSource<'_>) -> PersistentVolumeClaim {
     let storage = &source.pool.storage;
     let mut metadata = node_meta(cluster, source);
-    if storage.when_deleted == RetentionPolicy::Delete {
-        let mut owner = cluster_owner(cluster);
-        owner.block_owner_deletion = None;
-        metadata.owner_references = Some(vec![owner]);
-    }
     let annotations = metadata.annotations.get_or_insert_default();
     annotations.extend(names::never_pruned());
+    annotations.insert(names::USED_BY_ANNOTATION.to_owned(), cluster.uid.clone());
     let class = storage.storage_class_name.as_deref().unwrap_or("-");
     let size = cluster
         .replacing_sizes

@@ -1,8 +1,7 @@
 //! Builds the objects that a cluster consists of, one kind a file. Pure: the same cluster gives the same objects,
 //! whatever exists.
 //!
-//! Everything is owned by the KVCluster, and a pod by its KVNode, so that deleting the cluster
-//! needs no finalizer. Claims are owned only where the user asked for their deletion.
+//! The KVCluster owns them, and a KVNode its pod. Claims and the first user have no owner: see `deletion`.
 
 mod authority_map;
 mod backups;

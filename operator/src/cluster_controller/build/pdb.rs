@@ -20,7 +20,7 @@ pub(crate) fn pdb(cluster: &ValidCluster, evictions: &Evictions) -> PodDisruptio
     let members = LabelSelectorRequirement {
         key: names::NODE_LABEL.to_owned(),
         operator: "In".to_owned(),
-        values: Some(evictions.members.iter().cloned().collect()),
+        values: Some(evictions.protected()),
     };
     // A pod that is not ready serves nothing, so evicting it costs nothing, unless its disk goes with it.
     let not_ready = if evictions.risks_disk {

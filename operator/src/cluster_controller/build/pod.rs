@@ -37,11 +37,11 @@ const CLIENT_CERTIFICATE: &str = "client-certificate";
 const CLIENT_CERTIFICATE_DIRECTORY: &str = "/etc/annulus-client-tls";
 /// User and group id of the node's process: `nonroot` in distroless images.
 const NODE_USER: i64 = 65_532;
-/// Delay in seconds between a pod's removal from the Services and the signal to stop. A node that is told to stop
+/// Default delay in seconds between a pod's removal from the Services and the signal to stop. A node that is told to stop
 /// refuses new connections at once, but some proxies still send it some for a moment.
 const LEAVE_SECONDS: i64 = 3;
-/// Time in seconds for a node to leave the Services and then finish its requests, before it is killed.
-const TERMINATION_GRACE_SECONDS: i64 = LEAVE_SECONDS + 60;
+/// Time in seconds for a node to finish its requests after that, before it is killed.
+const FINISH_SECONDS: i64 = 60;
 /// Most seconds that a node may take to open its data: after a crash, a log of many GiB is read at the next start. A
 /// node that takes longer is restarted.
 const START_SECONDS: i32 = 3600;
@@ -132,7 +132,7 @@ pub(super) fn pod_template(
         automount_service_account_token: Some(false),
         enable_service_links: Some(false),
         restart_policy: Some("Always".to_owned()),
-        termination_grace_period_seconds: Some(TERMINATION_GRACE_SECONDS),
+        termination_grace_period_seconds: Some(stop_delay(cluster) + FINISH_SECONDS),
         security_context: Some(pod_security(&asked)),
         affinity: Some(affinity(cluster, pool, &asked)),
         topology_spread_constraints: Some(vec![zone_spread(cluster)]),
@@ -171,7 +171,7 @@ fn container(cluster: &ValidCluster, pool: &Pool, image: &str) -> Container {
         startup_probe: Some(probe("/livez", 1, 5, START_SECONDS)),
         liveness_probe: Some(probe("/livez", 10, 5, 6)),
         readiness_probe: Some(probe("/readyz", 2, 2, 2)),
-        lifecycle: Some(leave_first()),
+        lifecycle: Some(leave_first(stop_delay(cluster))),
         // Puts the last output of a process into the pod's status, from where it gets into the cluster's.
         termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
         security_context: Some(container_security()),
@@ -297,12 +297,14 @@ fn probe(path: &str, period: i32, timeout: i32, failures: i32) -> Probe {
     }
 }
 
-fn leave_first() -> Lifecycle {
+fn stop_delay(cluster: &ValidCluster) -> i64 {
+    cluster.rollout.stop_delay_seconds.unwrap_or(LEAVE_SECONDS)
+}
+
+fn leave_first(seconds: i64) -> Lifecycle {
     Lifecycle {
         pre_stop: Some(LifecycleHandler {
-            sleep: Some(SleepAction {
-                seconds: LEAVE_SECONDS,
-            }),
+            sleep: Some(SleepAction { seconds }),
             ..LifecycleHandler::default()
         }),
         ..Lifecycle::default()

@@ -79,6 +79,8 @@ struct Asked<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     restart: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    stop_delay: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     machines: Option<Machines>,
     #[serde(skip_serializing_if = "Option::is_none")]
     template: Option<&'a PodTemplate>,
@@ -113,6 +115,7 @@ pub(crate) fn revision_id(cluster: &ValidCluster, pool: &Pool) -> String {
         zones: &pool.zones,
         streams_per_node: streams(cluster),
         restart: cluster.rollout.restart.as_deref(),
+        stop_delay: cluster.rollout.stop_delay_seconds,
         machines: Some(cluster.machines).filter(|it| *it != Machines::default()),
         template: pool.pod_template.as_ref(),
         certificates: cluster.is_certified.then_some(true),

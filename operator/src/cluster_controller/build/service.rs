@@ -89,7 +89,8 @@ pub(crate) fn peers_service(cluster: &ValidCluster) -> Service {
 /// Returns the ports for clients, each with its protocol, which some proxies depend on.
 fn client_ports(cluster: &ValidCluster) -> [ServicePort; 4] {
     let (grpc, http) = match cluster.tls.clients {
-        ClientEncryption::Disabled | ClientEncryption::Optional => ("kubernetes.io/h2c", "http"),
+        ClientEncryption::Disabled => ("kubernetes.io/h2c", "http"),
+        ClientEncryption::Optional => ("tcp", "tcp"), // a proxy must parse neither kind of connection
         ClientEncryption::Required | ClientEncryption::Authenticated => ("https", "https"),
     };
     [

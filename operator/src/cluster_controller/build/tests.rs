@@ -277,11 +277,7 @@ fn garbage_collection_never_takes_data_that_is_to_be_kept() {
     let mut cluster = fixtures::cluster(3);
     cluster.spec.pools[0].storage.when_deleted = RetentionPolicy::Delete;
     let deleted = built(&cluster);
-    let owners = deleted.claim.metadata.owner_references.unwrap();
-    assert_eq!(
-        owners[0].kind, "KVCluster",
-        "a KVNode deleted by hand must not take its data"
-    );
+    assert_eq!(deleted.claim.metadata.owner_references, None);
     assert!(
         context_key(&deleted.cluster, [1; 32])
             .metadata

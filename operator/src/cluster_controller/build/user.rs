@@ -17,6 +17,8 @@ use crate::names;
 const TYPE: &str = "annulus.dev/user";
 
 /// Returns the first user, who may do everything. It is created once, and users may restrict it afterwards.
+///
+/// It stays as long as the data does, or a cluster that is made again would have all rights again.
 pub(crate) fn first_user(cluster: &ValidCluster) -> KVUser {
     let spec = KVUserSpec {
         cluster: cluster.name.clone(),
@@ -30,8 +32,12 @@ pub(crate) fn first_user(cluster: &ValidCluster) -> KVUser {
         rotation: 0,
     };
     let name = names::first_user(&cluster.name);
+    let mut metadata = cluster_meta(cluster, name.clone());
+    metadata.owner_references = None;
+    let annotations = metadata.annotations.get_or_insert_default();
+    annotations.extend(names::never_pruned());
     KVUser {
-        metadata: cluster_meta(cluster, name.clone()),
+        metadata,
         ..KVUser::new(&name, spec)
     }
 }

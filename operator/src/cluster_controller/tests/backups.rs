@@ -176,7 +176,8 @@ async fn with_job(phases: &[&str], status: &Value) -> Lab {
     let job = json!({"apiVersion": "batch/v1", "kind": "Job", "name": "night", "uid": "of-night"});
     for phase in phases {
         let name = format!("night-{phase}");
-        let metadata = json!({"name": name, "creationTimestamp": now, "ownerReferences": [job]});
+        let labels = json!({"batch.kubernetes.io/controller-uid": "of-night"});
+        let metadata = json!({"name": name, "labels": labels, "creationTimestamp": now, "ownerReferences": [job]});
         let status = json!({"phase": phase});
         let pod =
             json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "status": status});
@@ -208,7 +209,7 @@ async fn a_job_that_can_not_start_goes_once_the_spec_is_corrected() {
 async fn a_job_that_starts_runs_or_tries_again_outlasts_a_change_of_the_spec() {
     for (phases, failed, seconds) in [
         (&["Pending"][..], 0, 60),
-        (&[], 0, 60),
+        (&[], 0, 20),
         (&["Running"], 0, 100_000),
         (&["Failed"], 1, 100_000),
         (&[], 1, 100_000),
@@ -258,6 +259,46 @@ async fn a_job_that_a_finalizer_keeps_is_not_deleted_again() {
     lab.api.put("jobs", job);
     ask(&lab, &json!({"to": "claim://archive"}));
     assert!(job_stays(&lab, 3600).await);
+}
+
+#[tokio::test]
+async fn a_claim_that_does_not_exist_is_told_before_any_backup_is_due() {
+    let lab = Lab::ready(3).await;
+    ask(&lab, &json!({"to": "claim://bakups/orders"}));
+    lab.run().await.unwrap();
+    let failing = ("True".to_owned(), "BackupCannotStart".to_owned());
+    assert_eq!(lab.condition("BackupsFailing"), failing);
+    assert!(lab.message("BackupsFailing").contains("no claim bakups"));
+    lab.api.put(
+        "persistentvolumeclaims",
+        json!({"metadata": {"name": "bakups"}}),
+    );
+    lab.run().await.unwrap();
+    assert_eq!(lab.condition("BackupsFailing").0, "False");
+}
+
+#[tokio::test]
+async fn a_job_whose_pod_does_not_run_is_told_within_a_minute_and_goes_with_its_spec() {
+    for (phases, cause) in [
+        (&["Pending"][..], "no machine takes its pod"),
+        (&[], "it has no pod"),
+    ] {
+        let lab = with_job(phases, &json!({})).await;
+        lab.api.put(
+            "persistentvolumeclaims",
+            json!({"metadata": {"name": "mistyped"}}),
+        );
+        for phase in phases {
+            lab.unschedule(&format!("night-{phase}"));
+        }
+        for (seconds, status) in [(15, "False"), (15, "True")] {
+            assert!(job_stays(&lab, seconds).await);
+            assert_eq!(lab.condition("BackupsFailing").0, status);
+        }
+        assert!(lab.message("BackupsFailing").contains(cause), "{cause}");
+        ask(&lab, &json!({"to": "s3://backups"}));
+        assert!(!job_stays(&lab, 0).await);
+    }
 }
 
 const HOUR: i64 = 3600;
@@ -342,7 +383,7 @@ async fn a_failed_backup_is_told_with_the_last_words_of_its_latest_pod() {
             "state": {"terminated": {"exitCode": 1, "message": words, "finishedAt": at}},
         });
         let status = json!({"phase": "Failed", "containerStatuses": [container]});
-        let metadata = json!({"name": name});
+        let metadata = json!({"name": name, "labels": names::backup_labels("orders")});
         let pod =
             json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "status": status});
         lab.api.put("pods", pod);

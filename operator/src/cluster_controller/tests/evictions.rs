@@ -258,3 +258,18 @@ async fn a_majority_stays_whatever_the_spec_asks_for() {
     lab.every_node(|node| node.mending = u32::from(node.name.ends_with("-1")));
     assert_eq!(lab.disruption().await.0, "False");
 }
+
+#[tokio::test]
+async fn an_emptied_node_may_go_although_requests_need_every_replica() {
+    let lab = Lab::new(2);
+    lab.edit(|cluster| (cluster.spec.replication_factor, cluster.spec.partitions) = (1, 16));
+    lab.run_until("Ready").await;
+    let mut node = lab.api.get("kvnodes", "orders-default-1").unwrap();
+    node["metadata"]["annotations"][names::DRAIN_ANNOTATION] = json!("true");
+    lab.api.put("kvnodes", node);
+    lab.run_times(2).await;
+    assert_eq!(lab.budget().1, 2, "it still has data");
+    lab.settle().await;
+    lab.run().await.unwrap();
+    assert_eq!(lab.budget(), (vec!["orders-default-0".to_owned()], 1));
+}

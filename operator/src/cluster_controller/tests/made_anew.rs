@@ -7,10 +7,9 @@ use super::*;
 use crate::crd::Encryption;
 
 /// Kinds of objects that have the cluster as their owner.
-const ORPHANED: [&str; 7] = [
+const ORPHANED: [&str; 6] = [
     "kvrings",
     "kvnodes",
-    "persistentvolumeclaims",
     "services",
     "configmaps",
     "serviceaccounts",
@@ -41,7 +40,7 @@ impl Lab {
     }
 
     /// Takes the owner from the cluster's objects, as `--cascade=orphan` does.
-    fn orphan(&self) {
+    pub(super) fn orphan(&self) {
         for kind in ORPHANED {
             for mut object in self.api.all::<Value>(kind) {
                 object["metadata"]["ownerReferences"].take();
@@ -167,27 +166,6 @@ async fn a_cluster_made_anew_waits_for_the_old_one_and_takes_up_what_was_kept() 
 }
 
 #[tokio::test]
-async fn a_cluster_made_anew_without_keeping_its_disks_is_founded_anew() {
-    let lab = Lab::new(3);
-    lab.edit(|c| c.spec.pools[0].storage.when_deleted = RetentionPolicy::Delete);
-    lab.run_until("Ready").await;
-    let before = lab.ring().unwrap().spec;
-    lab.make_anew();
-    lab.run().await.unwrap();
-    lab.collect_garbage();
-    assert!(lab.api.all::<Value>("persistentvolumeclaims").is_empty());
-    lab.run_until("Ready").await;
-    let after = lab.ring().unwrap().spec;
-    assert_eq!(after.epoch, 1);
-    assert!(
-        after
-            .nodes
-            .iter()
-            .all(|node| before.nodes.iter().all(|old| old.id != node.id))
-    );
-}
-
-#[tokio::test]
 async fn a_ring_without_owner_is_taken_up() {
     let lab = Lab::ready(3).await;
     let mut ring = lab.api.get("kvrings", "orders").unwrap();
@@ -242,9 +220,7 @@ async fn a_run_for_the_old_cluster_gives_the_new_one_no_status() {
 
 #[tokio::test]
 async fn a_run_that_has_missed_the_deletion_takes_no_orphan_back() {
-    let lab = Lab::new(3);
-    lab.edit(|cluster| cluster.spec.pools[0].storage.when_deleted = RetentionPolicy::Delete);
-    lab.run_until("Ready").await;
+    let lab = Lab::ready(3).await;
     let counts = || ORPHANED.map(|kind| (kind, lab.api.all::<Value>(kind).len()));
     let (before, old) = (counts(), Arc::new(lab.cluster()));
     let mut ending = lab.api.get("kvclusters", "orders").unwrap();
@@ -256,22 +232,6 @@ async fn a_run_that_has_missed_the_deletion_takes_no_orphan_back() {
     let _ = Box::pin(reconcile(old, Arc::new(lab.context()))).await;
     lab.collect_garbage();
     assert_eq!(counts(), before);
-}
-
-#[tokio::test]
-async fn a_claim_that_is_orphaned_while_it_is_to_grow_is_not_taken_back() {
-    let lab = Lab::new(3);
-    lab.edit(|cluster| cluster.spec.pools[0].storage.when_deleted = RetentionPolicy::Delete);
-    lab.run_until("Ready").await;
-    let mut growing = lab.api.get("kvclusters", "orders").unwrap();
-    growing["spec"]["pools"][0]["storage"]["size"] = json!("900Gi");
-    let growing = Arc::new(serde_json::from_value(growing).unwrap());
-    let lagging = Arc::new(lab.context());
-    lab.orphan();
-    lab.api.remove("kvclusters", "orders");
-    let _ = Box::pin(reconcile(growing, lagging)).await;
-    lab.collect_garbage();
-    assert_eq!(lab.api.all::<Value>("persistentvolumeclaims").len(), 3);
 }
 
 impl Lab {

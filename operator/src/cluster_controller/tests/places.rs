@@ -7,7 +7,7 @@ const NODE: &str = "orders-default-3";
 impl Lab {
     fn label(&self, machine: &str, zone: &str) {
         let mut object = self.api.get("nodes", machine).unwrap();
-        object["metadata"]["labels"] = json!({"topology.kubernetes.io/zone": zone});
+        object["metadata"]["labels"]["topology.kubernetes.io/zone"] = json!(zone);
         self.api.put("nodes", object);
     }
 
@@ -37,7 +37,10 @@ impl Lab {
                 "persistentvolumes",
                 json!({
                     "apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name},
-                    "spec": {"nodeAffinity": {"required": {"nodeSelectorTerms": terms}}}
+                    "spec": {
+                        "nodeAffinity": {"required": {"nodeSelectorTerms": terms}},
+                        "persistentVolumeReclaimPolicy": "Delete",
+                    }
                 }),
             );
             let mut claim = self.api.get("persistentvolumeclaims", &name).unwrap();
@@ -203,6 +206,44 @@ async fn a_disk_that_went_with_its_machine_is_replaced_like_any_other() {
 }
 
 #[tokio::test]
+async fn a_machine_under_another_name_keeps_its_disk() {
+    let lab = Lab::ready(4).await;
+    let mut renamed = lab.api.get("nodes", "m1").unwrap();
+    renamed["metadata"]["name"] = json!("m1.example.internal");
+    lab.api.put("nodes", renamed);
+    lab.lose_a_machine().await;
+    let claim = || lab.api.get("persistentvolumeclaims", "orders-default-1");
+    let before = claim();
+    pass(9_000);
+    lab.run_times(2).await;
+    assert_eq!(claim(), before);
+}
+
+#[tokio::test]
+async fn a_volume_outlasts_its_claim_until_its_replicas_are_whole() {
+    let lab = Lab::ready(4).await;
+    lab.lose_a_machine().await;
+    pass(900);
+    let claim = || lab.api.get("persistentvolumeclaims", "orders-default-1");
+    let policy = || {
+        let mut volume = lab
+            .api
+            .get("persistentvolumes", "orders-default-1")
+            .unwrap();
+        volume["spec"]["persistentVolumeReclaimPolicy"].take()
+    };
+    lab.api.refuse("persistentvolumes", 403);
+    lab.run().await.unwrap();
+    assert!(claim().is_some() && lab.message("Stalled").contains("patch volumes"));
+    lab.api.refuse_nothing();
+    lab.run_times(8).await;
+    assert_eq!(lab.condition("FullyReplicated").0, "False");
+    assert_eq!(policy(), "Retain");
+    lab.settle().await;
+    assert_eq!(policy(), "Delete");
+}
+
+#[tokio::test]
 async fn no_disk_is_given_up_while_another_copy_is_mended_though_writes_ask_for_all() {
     let lab = Lab::new(4);
     lab.edit(|cluster| cluster.spec.consistency.write = "all".into());
@@ -254,7 +295,7 @@ async fn a_machine_that_is_back_keeps_its_disk_also_at_the_last_moment() {
     lab.lose_a_machine().await;
     pass(900);
     let (cluster, context) = (lab.cluster(), lab.context());
-    let mut world = dereference(&cluster, &context).await.unwrap();
+    let mut world = observe(&cluster, &context).await.unwrap();
     lab.api.put("nodes", machine);
     let accepted = accept(&cluster, &context.defaults).ok().unwrap();
     drive_membership(&accepted.cluster, &mut world, &context).await;
@@ -305,6 +346,7 @@ async fn with_a_kept_claim() -> Lab {
     let lab = Lab::ready(4).await;
     let mut machine = lab.api.get("nodes", "m0").unwrap();
     machine["metadata"]["name"] = json!("m3");
+    machine["metadata"]["labels"]["kubernetes.io/hostname"] = json!("m3");
     lab.api.put("nodes", machine);
     lab.place(NODE, "m3");
     lab.put_disks_on_machines();

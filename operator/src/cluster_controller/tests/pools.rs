@@ -92,31 +92,6 @@ async fn a_pool_that_is_taken_out_is_emptied_first() {
 }
 
 #[tokio::test]
-async fn the_claims_of_a_pool_that_is_taken_out_outlive_the_cluster() {
-    let lab = Lab::with_little_data().await;
-    lab.edit(|cluster| cluster.spec.pools[0].storage.when_deleted = RetentionPolicy::Delete);
-    lab.run().await.unwrap();
-    let named = || lab.cluster().status.unwrap().pools_with_owned_claims;
-    assert_eq!(named(), ["default"]);
-    let owned = lab.api.get("persistentvolumeclaims", "orders-default-0");
-    lab.edit(|cluster| cluster.spec.pools = vec![fixtures::pool("fast", 3)]);
-    lab.run().await.unwrap();
-    // The fake API server keeps the owner that an apply leaves out, so only the spec shows the change.
-    let emptied = lab.cluster().accepted_spec().unwrap().pools.remove(1);
-    assert_eq!(emptied.storage.when_deleted, RetentionPolicy::Retain);
-    lab.settle().await;
-    lab.run().await.unwrap();
-    assert_eq!(lab.accepted_pools().len(), 1);
-    // A claim may also have its owner when the pool is forgotten already.
-    lab.api.put("persistentvolumeclaims", owned.unwrap());
-    lab.run_times(2).await;
-    assert!(named().is_empty());
-    lab.api.remove("kvclusters", "orders");
-    lab.collect_garbage();
-    assert_eq!(lab.api.all::<Value>("persistentvolumeclaims").len(), 6);
-}
-
-#[tokio::test]
 async fn a_node_that_returns_to_its_old_claim_is_waited_for_like_a_new_one() {
     let lab = Lab::with_little_data().await;
     let returns = "orders-default-3";

@@ -341,7 +341,7 @@ impl Story {
 async fn after_any_few_faults_a_good_spec_mends_all_nodes() {
     let lab = Lab::ready(3).await;
     let cluster = validate(&lab.cluster(), &fixtures::defaults()).unwrap();
-    let seen = dereference(&lab.cluster(), &lab.context()).await.unwrap();
+    let seen = observe(&lab.cluster(), &lab.context()).await.unwrap();
     let asked = std::env::var("ANNULUS_SEEDS").unwrap_or_default();
     let (from, to) = asked.split_once("..").unwrap_or(("0", "200"));
     for seed in from.parse().unwrap()..to.parse().unwrap() {

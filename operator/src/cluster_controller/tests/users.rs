@@ -539,3 +539,19 @@ async fn applications_keep_the_authority_while_a_node_shows_its_certificate() {
     lab.run_times(3).await;
     assert!(!has_authority());
 }
+
+#[tokio::test]
+async fn a_user_has_the_condition_ready_and_an_event_when_it_changes() {
+    let lab = Lab::with_users().await;
+    let ready = || {
+        let condition = lab.user("orders-app").status.unwrap().conditions.remove(0);
+        [condition.type_, condition.status, condition.reason]
+    };
+    assert_eq!(ready(), ["Ready", "True", "AsWanted"]);
+    lab.api.take_events();
+    for _ in 0..2 {
+        refuse_users(("orders", "shop"), &no_cluster("orders"), &lab.context()).await;
+    }
+    assert_eq!(ready(), ["Ready", "False", "ClusterNotReady"]);
+    assert_eq!(lab.api.take_events().len(), 1);
+}

@@ -117,6 +117,18 @@ fn a_node_counts_in_another_zone_when_it_has_settled_there() {
 }
 
 #[test]
+fn a_node_without_a_zone_counts_in_its_first_one_at_once() {
+    let mut world = World::new(6, 3);
+    world.disk(0).zone = crate::NO_ZONE.to_owned();
+    world.settle();
+    let mut observed = world.observed(&BTreeSet::new());
+    let node = observed.nodes.get_mut(&name(0)).unwrap();
+    (node.zone, node.placed_since) = (Some("z1".into()), Some(world.now));
+    let plan = next(&observed, &world.desired);
+    assert!(matches!(plan.step, Step::Record(_)));
+}
+
+#[test]
 fn the_last_machine_to_return_from_an_outage_keeps_its_disk() {
     let mut world = World::new(5, 1);
     world.strand(1);
