@@ -2,21 +2,21 @@
 
 use kube::ResourceExt as _;
 
-use crate::cluster_controller::apply::apply;
-use crate::cluster_controller::auto_grow::grown;
-use crate::cluster_controller::certify::certify;
-use crate::cluster_controller::cut_off::withhold_readiness;
-use crate::cluster_controller::deletion::prepare_deletion;
-use crate::cluster_controller::dereference::ObservedCluster;
-use crate::cluster_controller::destroyed_disks::{confirm_named, unname_live_disks};
-use crate::cluster_controller::drive_membership::drive_membership;
-use crate::cluster_controller::evictions::evictions;
-use crate::cluster_controller::foreign_disks::stop_foreign_nodes;
-use crate::cluster_controller::gather_facts::PassResults;
+use crate::cluster_controller::disks::auto_grow::grown;
+use crate::cluster_controller::disks::destroyed_disks::{confirm_named, unname_live_disks};
+use crate::cluster_controller::disks::foreign_disks::stop_foreign_nodes;
+use crate::cluster_controller::observe::ObservedCluster;
 use crate::cluster_controller::plan::Plan;
-use crate::cluster_controller::scale::note_scale;
-use crate::cluster_controller::users::{admit_users, refer_users, revoke_rights};
-use crate::cluster_controller::validate::ValidCluster;
+use crate::cluster_controller::pods::cut_off::withhold_readiness;
+use crate::cluster_controller::pods::evictions::evictions;
+use crate::cluster_controller::report::gather_facts::PassResults;
+use crate::cluster_controller::ring::drive_membership::drive_membership;
+use crate::cluster_controller::security::certify::certify;
+use crate::cluster_controller::security::users::{admit_users, refer_users, revoke_rights};
+use crate::cluster_controller::spec::scale::note_scale;
+use crate::cluster_controller::spec::validate::ValidCluster;
+use crate::cluster_controller::writes::apply::apply;
+use crate::cluster_controller::writes::deletion::prepare_deletion;
 use crate::context::Context;
 use crate::crd::KVCluster;
 use crate::node_client::NodeClient;

@@ -2,12 +2,12 @@
 
 use serde_json::Value;
 
-use crate::cluster_controller::accept::accept;
-use crate::cluster_controller::connections::keep_plain;
-use crate::cluster_controller::dereference::ObservedCluster;
-use crate::cluster_controller::former_pools::with_former_pools;
-use crate::cluster_controller::scale::scaled;
-use crate::cluster_controller::validate::{InvalidSpec, NodeDefaults, ValidCluster};
+use crate::cluster_controller::observe::ObservedCluster;
+use crate::cluster_controller::spec::accept::accept;
+use crate::cluster_controller::spec::connections::keep_plain;
+use crate::cluster_controller::spec::former_pools::with_former_pools;
+use crate::cluster_controller::spec::scale::scaled;
+use crate::cluster_controller::spec::validate::{InvalidSpec, NodeDefaults, ValidCluster};
 use crate::crd::KVCluster;
 
 /// What a run works towards.

@@ -16,8 +16,9 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::accept::accept;
-use super::drive_membership::drive_membership;
+use super::pods::pod_state;
+use super::ring::drive_membership::drive_membership;
+use super::spec::accept::accept;
 use super::*;
 use crate::context::{Backoff, Figures, Turns, Watching};
 use crate::crd::{Approval, DesiredNodeState, KVNode, KVRing, OperationType, RetentionPolicy};

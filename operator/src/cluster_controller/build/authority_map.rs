@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::ConfigMap;
 
 use crate::cluster_controller::build::cluster_meta;
-use crate::cluster_controller::validate::ValidCluster;
+use crate::cluster_controller::spec::validate::ValidCluster;
 use crate::names;
 
 /// Returns the ConfigMap with these authorities, given as PEM.

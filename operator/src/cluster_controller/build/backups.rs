@@ -13,8 +13,8 @@ use crate::cluster_controller::build::pod::{
     claim_volume, container_security, mount, pod_security, requirements, variable,
 };
 use crate::cluster_controller::build::{annotations, cluster_meta, with};
-use crate::cluster_controller::units::bytes;
-use crate::cluster_controller::validate::ValidCluster;
+use crate::cluster_controller::spec::units::bytes;
+use crate::cluster_controller::spec::validate::ValidCluster;
 use crate::crd::{Backups, ClientEncryption};
 use crate::names;
 

@@ -11,8 +11,8 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt as _;
 
 use crate::cluster_controller::build::{NodeSource, node_meta};
-use crate::cluster_controller::units::bytes;
-use crate::cluster_controller::validate::ValidCluster;
+use crate::cluster_controller::spec::units::bytes;
+use crate::cluster_controller::spec::validate::ValidCluster;
 use crate::names;
 
 /// Returns the node's volume claim.

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::ObjectMeta;
 
-use crate::cluster_controller::validate::{NodeSeat, ValidCluster};
+use crate::cluster_controller::spec::validate::{NodeSeat, ValidCluster};
 use crate::crd::{KVNode, Pool};
 use crate::names;
 

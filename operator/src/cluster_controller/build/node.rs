@@ -1,7 +1,7 @@
 //! The KVNode: records what was decided and learned about one node.
 
 use crate::cluster_controller::build::{NodeSource, cluster_owner, node_meta};
-use crate::cluster_controller::validate::ValidCluster;
+use crate::cluster_controller::spec::validate::ValidCluster;
 use crate::crd::{KVNode, KVNodeSpec};
 use crate::names::CERTIFIED_AS_ANNOTATION;
 

@@ -9,8 +9,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelecto
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::cluster_controller::build::cluster_meta;
-use crate::cluster_controller::evictions::Evictions;
-use crate::cluster_controller::validate::ValidCluster;
+use crate::cluster_controller::pods::evictions::Evictions;
+use crate::cluster_controller::spec::validate::ValidCluster;
 use crate::crd::int32;
 use crate::names;
 

@@ -20,7 +20,7 @@ use uuid::Uuid;
 
 use crate::cluster_controller::build::revision::{CONFIG_FILE, Revision};
 use crate::cluster_controller::build::{NodeSource, node_meta, node_owner, with};
-use crate::cluster_controller::validate::ValidCluster;
+use crate::cluster_controller::spec::validate::ValidCluster;
 use crate::crd::{KVNode, Machines, PodTemplate, Pool, Resources};
 use crate::names;
 

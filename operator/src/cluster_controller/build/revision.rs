@@ -15,8 +15,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::cluster_controller::build::cluster_meta;
 use crate::cluster_controller::build::context_key::CONTEXT_KEY_FILE;
 use crate::cluster_controller::build::pod::{CONTEXT_KEY_DIRECTORY, DATA_PATH, pod_template};
-use crate::cluster_controller::units::bytes;
-use crate::cluster_controller::validate::ValidCluster;
+use crate::cluster_controller::spec::units::bytes;
+use crate::cluster_controller::spec::validate::ValidCluster;
 use crate::crd::{
     Consistency, ImagePullPolicy, KeyspaceHome, Machines, OtherSite, PodTemplate, Pool, Rebalance,
     Redis, Resources,

@@ -3,7 +3,7 @@
 use annulus_ring::Placement;
 
 use crate::cluster_controller::build::cluster_meta;
-use crate::cluster_controller::validate::ValidCluster;
+use crate::cluster_controller::spec::validate::ValidCluster;
 use crate::crd::{KVRing, KVRingSpec};
 
 pub(crate) fn ring(cluster: &ValidCluster, placement: &Placement) -> KVRing {

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::ServiceAccount;
 
 use crate::cluster_controller::build::cluster_meta;
-use crate::cluster_controller::validate::ValidCluster;
+use crate::cluster_controller::spec::validate::ValidCluster;
 use crate::names;
 
 /// Returns the service account of the nodes, which has no rights in Kubernetes.

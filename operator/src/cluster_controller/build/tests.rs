@@ -3,9 +3,9 @@ use serde_json::{Value, json};
 
 use super::pod::pod_template;
 use super::*;
-use crate::cluster_controller::dereference::NodeView;
-use crate::cluster_controller::node_record::record;
-use crate::cluster_controller::validate::validate;
+use crate::cluster_controller::observe::NodeView;
+use crate::cluster_controller::pods::node_record::record;
+use crate::cluster_controller::spec::validate::validate;
 use crate::crd::{ClientEncryption, KVCluster, RetentionPolicy, Tls};
 use crate::fixtures;
 

@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource, ResourceExt};
 
 use crate::cluster_controller::build::cluster_meta;
-use crate::cluster_controller::validate::ValidCluster;
+use crate::cluster_controller::spec::validate::ValidCluster;
 use crate::crd::{KVUser, KVUserSpec, UserAccess, UserRight};
 use crate::names;
 

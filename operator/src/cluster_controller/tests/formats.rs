@@ -1,8 +1,8 @@
 //! Tests of the format in which placements are recorded.
 
 use super::*;
-use crate::cluster_controller::dereference::NodeView;
-use crate::cluster_controller::drive_membership::formats_read;
+use crate::cluster_controller::observe::NodeView;
+use crate::cluster_controller::ring::drive_membership::formats_read;
 use crate::node_client::NodeAddress;
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::Secret;
 
 use super::*;
+use crate::cluster_controller::writes::secrets;
 use crate::crd::Encryption;
 
 const CLAIMS: &str = "persistentvolumeclaims";

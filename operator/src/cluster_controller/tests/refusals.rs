@@ -4,7 +4,7 @@ use annulus_ring::{Placement, PlacementDocument, RingEpoch};
 use kube::Api;
 
 use super::*;
-use crate::cluster_controller::apply::{delete, delete_unchanged};
+use crate::cluster_controller::writes::apply::{delete, delete_unchanged};
 use crate::fake_api;
 
 const POD: &str = "orders-default-1";

@@ -9,14 +9,14 @@ use annulus_ring_control::found;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::*;
-use crate::cluster_controller::dereference::{NodeView, ObservedCluster, RingView};
-use crate::cluster_controller::ending_claims::Ending;
-use crate::cluster_controller::evictions::{can_lose, can_spare, evictions};
-use crate::cluster_controller::foreign_disks::Foreign;
-use crate::cluster_controller::make_room::goes;
-use crate::cluster_controller::pod_state::goes_at_once;
-use crate::cluster_controller::rollout::{Rules, rollout};
-use crate::cluster_controller::validate::{ValidCluster, validate};
+use crate::cluster_controller::disks::ending_claims::Ending;
+use crate::cluster_controller::disks::foreign_disks::Foreign;
+use crate::cluster_controller::observe::{NodeView, ObservedCluster, RingView};
+use crate::cluster_controller::pods::evictions::{can_lose, can_spare, evictions};
+use crate::cluster_controller::pods::make_room::goes;
+use crate::cluster_controller::pods::pod_state::goes_at_once;
+use crate::cluster_controller::pods::rollout::{Rules, rollout};
+use crate::cluster_controller::spec::validate::{ValidCluster, validate};
 use crate::crd::NodePhase;
 use State::{Bound, Crashes, Empty, Hangs, NoImage, Refused, Serves, Unscheduled, Unseen};
 
