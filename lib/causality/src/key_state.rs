@@ -9,10 +9,10 @@
 //! every remembered request. A clock without siblings is a valid state (a vnode that lost the key, rule V4).
 //!
 //! **Retries.** Two vnodes may each write the same request. Both siblings stay in the state, and [`KeyState::live`]
-//! shows the one with the smaller dot. The context covers both, so the next write replaces both. If one of them was
-//! replaced before the other arrived, the other is hidden while the key remembers the request, and withdrawn later. Removing one of
-//! them in the merge would not be associative: a third replica may know that the smaller dot was replaced, and then the
-//! order of merging would decide whether the larger one survives.
+//! shows the one with the smaller dot. The context covers both, so the next write replaces both. Removing one of them in
+//! the merge would not be associative: a third replica may know that the smaller dot was replaced, and then the order of
+//! merging would decide whether the larger one survives. Once either is replaced, the other is hidden, and an owner
+//! [withdraws](KeyState::withdraw_replaced_doubles) it.
 //!
 //! **Last writer wins.** [`KeyState::reduce_lww`] after each sync keeps the laws as long as invariant I5 holds.
 
@@ -152,6 +152,25 @@ impl KeyState {
         let several = self.siblings.iter().filter(|_| self.siblings.len() > 1);
         let named = several.filter_map(|it| Some((it.dot, it.request_id?)));
         named.filter(|(_, id)| self.recent.find(*id).is_none())
+    }
+
+    /// Withdraws the siblings whose requests have another event that was replaced. `before`: a state that this one has
+    /// come from, which may remember requests that this one has forgotten.
+    pub fn withdraw_replaced_doubles(&mut self, before: &Self) {
+        if self.siblings.len() < 2 {
+            return;
+        }
+        let remembered = before.recent.as_slice().iter().map(|it| (it.dot, it.id));
+        let named = before
+            .siblings
+            .iter()
+            .filter_map(|it| Some((it.dot, it.request_id?)));
+        let replaced = remembered.chain(named).filter(|(dot, _)| !self.has(*dot));
+        let doubles =
+            replaced.flat_map(|(_, id)| self.siblings.iter().filter(move |it| it.is_of(id)));
+        for dot in doubles.map(|it| it.dot).collect::<Vec<_>>() {
+            self.withdraw(dot);
+        }
     }
 
     /// Replaces a sibling by nothing, unless it is the last. All replicas follow when they merge this state.

@@ -255,3 +255,69 @@ fn a_first_try_that_only_a_failed_owner_has_does_not_return_with_it() {
     let values = values_beside_a_late_first_try(Some(Mistake::FirstTryReturns));
     assert!(values.contains(&"first".into()), "{values:?}");
 }
+
+/// A retry is made at an owner that lacks the first try, so all owners have both. Its client replaces the retry, and the
+/// key forgets the request. Returns whether a read shows the value then.
+fn shows_a_replaced_double(mistake: Option<Mistake>, replaced_after: usize) -> bool {
+    let plan = Plan {
+        hints: no_hints(),
+        compared_every: None,
+        ..Plan::three_at_rest(mistake)
+    };
+    in_simulation(&plan, async {
+        let arena = arena(&plan);
+        begin(&plan, &arena).await;
+        sleep(HEARD).await;
+        let (space, key) = (KeyspaceName::kv(), Key::new("k").unwrap());
+        let [alone, other, third] = arena.cluster.nodes() else {
+            panic!("the plan has three nodes");
+        };
+        let named = |client, sequence: usize| Terms {
+            request_id: Some(RequestId::dated(client, sequence as u64)),
+            ..replaced::terms()
+        };
+        for to in [other, third] {
+            arena
+                .cluster
+                .network()
+                .set_way(alone.id(), to.id(), Way::Cut);
+        }
+        let mut terms = named(7, 1);
+        alone
+            .put(&space, &key, "first".into(), &terms)
+            .await
+            .unwrap_err();
+        sleep(HEARD).await;
+        terms.tried_for = Some(2 * HEARD);
+        let retry = other
+            .put(&space, &key, "first".into(), &terms)
+            .await
+            .unwrap();
+        arena.cluster.network().open_all();
+        sleep(HEARD).await;
+        for round in 0..=RECENT_REQUESTS_MAX + 1 {
+            let mut terms = named(8, round);
+            if round == replaced_after {
+                terms.context = retry.clock.clone();
+            }
+            alone
+                .put(&space, &key, "other".into(), &terms)
+                .await
+                .unwrap();
+        }
+        let read = alone.get(&space, &key, &replaced::terms()).await.unwrap();
+        let mut values = read.state.live(0).filter_map(|it| it.value(0));
+        values.any(|it| it == "first")
+    })
+}
+
+#[test]
+fn a_write_that_was_made_twice_goes_when_either_event_is_replaced() {
+    for replaced_after in [1, RECENT_REQUESTS_MAX + 1] {
+        assert!(!shows_a_replaced_double(None, replaced_after));
+        assert!(shows_a_replaced_double(
+            Some(Mistake::FirstTryReturns),
+            replaced_after
+        ));
+    }
+}

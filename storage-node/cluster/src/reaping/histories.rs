@@ -54,7 +54,7 @@ impl Reaper {
                     self.parts.clock.wall_ms(),
                     self.pace.interval,
                 ));
-            } else if !told.partners.is_empty() {
+            } else if !told.partners.is_empty() && !self.parts.site_notes.ships(&keyspace) {
                 // A rollout may have begun to share the keyspace, at other nodes than its owners.
                 self.owners(placement).members_name_same_sites().await?;
             }

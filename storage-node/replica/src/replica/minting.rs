@@ -22,6 +22,12 @@ use crate::mistake::{self, Mistake};
 use crate::storage::free_space::Room;
 use crate::witness;
 
+/// Whether a write that was made twice is withdrawn once one of its events is replaced. Elsewhere timestamps see to that.
+fn withdraws(address: &KeyAddress) -> bool {
+    address.keyspace().conflict == ConflictPolicy::Siblings
+        && !mistake::is_made(Mistake::FirstTryReturns)
+}
+
 impl Committer {
     /// Applies a client's write as a new event. `None`: the key's record is only on disk.
     ///
@@ -44,7 +50,13 @@ impl Committer {
         let transition = self.leased(vnode, 1, |clock| {
             transition::write(clock, now_ms, local.as_deref(), write)
         })?;
-        let transition = sound(vnode, transition)?;
+        let mut transition = sound(vnode, transition)?;
+        if let Some(local) = local
+            .as_deref()
+            .filter(|_| !transition.replayed && withdraws(address))
+        {
+            transition.state.withdraw_replaced_doubles(local);
+        }
         let state = Arc::new(transition.state);
         let record = if transition.replayed {
             Record::of(address.stored(), &state)
@@ -121,9 +133,11 @@ impl Committer {
             changed = state != *local;
         }
         if let Some(local) = local.as_deref()
-            && address.keyspace().conflict == ConflictPolicy::Siblings
-            && !mistake::is_made(Mistake::FirstTryReturns)
+            && changed
+            && withdraws(address)
         {
+            state.withdraw_replaced_doubles(local);
+            state.withdraw_replaced_doubles(&merge.state);
             self.request_ids
                 .withdraw_first_tries(address, local, &mut state);
         }

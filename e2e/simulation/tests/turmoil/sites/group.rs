@@ -195,8 +195,12 @@ impl Group {
             });
             join_all(answers).await
         })?;
-        let failed = answers.iter().filter(|answer| !answer.is_success());
-        assert_eq!(failed.count(), 0, "requests failed at n{}", at + 1);
+        let failed = answers.iter().find(|answer| !answer.is_success());
+        assert!(
+            failed.is_none(),
+            "a request failed at n{}: {failed:?}",
+            at + 1
+        );
         Ok(answers)
     }
 

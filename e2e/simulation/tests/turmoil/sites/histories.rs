@@ -4,9 +4,11 @@
 use std::time::Duration;
 
 use annulus_node::simulation::{Mistake, REAP_AGE, UNSYNCED_KEYSPACE};
+use annulus_proto::kv::v1::key_value_client::KeyValueClient;
 use annulus_proto::kv::v1::keyspaces_client::KeyspacesClient;
-use annulus_proto::kv::v1::{CreateKeyspaceRequest, DeleteKeyspaceRequest, Keyspace};
+use annulus_proto::kv::v1::{CreateKeyspaceRequest, DeleteKeyspaceRequest, GetRequest, Keyspace};
 use annulus_proto::model::KeyspaceName;
+use tonic::Code;
 
 use super::group::{Group, key, request};
 use super::restored::{restart_all, take_snapshots};
@@ -49,10 +51,26 @@ fn ask_in(group: &mut Group, at: usize, keyspace: &str, what: What) -> Result<An
     Ok(group.ask(at, vec![asked], Duration::ZERO)?.remove(0))
 }
 
-/// Returns whether a node finds the key "gone" in a keyspace.
-fn finds(group: &mut Group, at: usize, keyspace: &str) -> Result<bool, Broken> {
-    let answer = ask_in(group, at, keyspace, What::Get)?;
-    Ok(matches!(answer, Answer::Found(seen) if !seen.values.is_empty()))
+/// Returns whether the first node finds the key "gone" in a keyspace. Its context is not opened: that takes the stored name
+/// of a keyspace that was created again.
+fn finds(group: &mut Group, keyspace: &str) -> Result<bool, Broken> {
+    let get = GetRequest {
+        keyspace: keyspace.to_owned(),
+        key: key("gone").to_bytes(),
+        ..GetRequest::default()
+    };
+    group.run(async move {
+        let mut node = KeyValueClient::new(connect("n1", 9600).await.expect("it is up"));
+        let found = node.get(get).await;
+        assert!(
+            found
+                .as_ref()
+                .err()
+                .is_none_or(|it| it.code() == Code::NotFound),
+            "{found:?}"
+        );
+        found.is_ok()
+    })
 }
 
 /// Checks that the first site does not get the key back, although the sites reach each other.
@@ -60,8 +78,8 @@ fn stays_away(group: &mut Group, keyspace: &str) -> Result<(), Broken> {
     group.wait(LATER)?;
     ask_in(group, THERE, "data", What::Put("arrives".to_owned(), None))?;
     group.wait(SOON)?;
-    assert!(finds(group, 0, "data")?, "another keyspace is still shared");
-    if finds(group, 0, keyspace)? {
+    assert!(finds(group, "data")?, "another keyspace is still shared");
+    if finds(group, keyspace)? {
         let rule = "G9 no site brings a forgotten delete back";
         return Err(Broken::new(rule, format!("the key is back in {keyspace}")));
     }
@@ -119,7 +137,7 @@ fn a_keyspace_that_is_created_again_gets_its_keys_back_only_if_it_was_not_shared
         let put = What::Put("for a while".to_owned(), None);
         ask_in(group, THERE, UNSYNCED_KEYSPACE, put)?;
         group.wait(SOON)?;
-        assert!(finds(group, 0, UNSYNCED_KEYSPACE)?);
+        assert!(finds(group, UNSYNCED_KEYSPACE)?);
         create_again(group, "n1")?;
         stays_away(group, UNSYNCED_KEYSPACE)?;
         let shared = format!("data, {UNSYNCED_KEYSPACE}]");
@@ -127,7 +145,7 @@ fn a_keyspace_that_is_created_again_gets_its_keys_back_only_if_it_was_not_shared
         create_again(group, "n1")?;
         restart_all(group, 0, |it| it.configure("data]", &shared))?;
         group.wait(LATER)?;
-        assert!(finds(group, 0, UNSYNCED_KEYSPACE)?, "it is filled anew");
+        assert!(finds(group, UNSYNCED_KEYSPACE)?, "it is filled anew");
         Ok(())
     };
     check(scenario, THREE, &[Mistake::IncarnationsConfused]);
