@@ -62,6 +62,8 @@ tls: {}
 sites: {}
 # -- Scheduled backups: to, schedule, keep, maxBytesPerSecond, encrypted, verifyEvery, resources, suspended. None when empty.
 backup: {}
+# -- The backup that a new cluster is filled with: from, id. None when empty.
+restore: {}
 # -- Traces: `endpoint` is a collector for OTLP over gRPC, such as http://collector.monitoring:4317. None when empty.
 traces: {}
 # -- Redis: `databases` maps each `number` to a `keyspace`. Only database 0, the keyspace types, when empty.

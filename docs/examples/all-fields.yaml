@@ -74,6 +74,9 @@ spec:
       requests: {cpu: 500m, memory: 1Gi}
       limits: {memory: 1Gi}
     suspended: false
+  restore:
+    from: s3://backups/orders-old
+    id: 20260102T030405Z-89abcdef   # the newest
   traces:
     endpoint: http://collector.monitoring:4317    # takes OTLP over gRPC
   redis:

@@ -38,6 +38,7 @@ pub(crate) fn cluster(nodes: i32) -> KVCluster {
             tls: Some(plain()),
             sites: None,
             backup: None,
+            restore: None,
             traces: None,
             redis: None,
         },

@@ -64,6 +64,8 @@ pub(crate) const CERTIFIED_AS_ANNOTATION: &str = "annulus.dev/certified-as";
 pub(crate) const FOREIGN_DISK_ANNOTATION: &str = "annulus.dev/foreign-disk";
 /// Annotation of a pod: the cluster id of the only ring that its node may serve.
 pub(crate) const CLUSTER_ID_ANNOTATION: &str = "annulus.dev/cluster-id";
+/// Annotation of a KVRing for the operator's own use: it was founded for `spec.restore`, which has not ended yet.
+pub(crate) const AWAITS_RESTORE_ANNOTATION: &str = "annulus.dev/awaits-restore";
 /// Annotation of a claim for the operator's own use: the uid of the KVCluster that has used it last.
 pub(crate) const USED_BY_ANNOTATION: &str = "annulus.dev/used-by";
 /// Label of a volume that the operator retains until its replicas are rebuilt: the uid of the KVCluster.
@@ -212,6 +214,11 @@ pub(crate) fn service_account(cluster: &str) -> String {
 /// Returns the name of the CronJob for backups, and of the Secret with the credentials to write them.
 pub(crate) fn backups(cluster: &str) -> String {
     format!("{cluster}-backup")
+}
+
+/// Returns the name of the Job for `spec.restore`.
+pub(crate) fn restore(cluster: &str) -> String {
+    format!("{cluster}-restore")
 }
 
 /// Returns the labels of the pods that make backups.

@@ -50,6 +50,9 @@ spec:
   {{- with .Values.backup }}
   backup: {{- toYaml . | nindent 4 }}
   {{- end }}
+  {{- with .Values.restore }}
+  restore: {{- toYaml . | nindent 4 }}
+  {{- end }}
   {{- with .Values.traces }}
   traces: {{- toYaml . | nindent 4 }}
   {{- end }}

@@ -106,10 +106,10 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 - apiGroups: [batch]
   resources: [cronjobs]
   verbs: [get, list, watch, create, patch, delete]
-# A stuck Job of a backup would keep all later ones from beginning.
+# A stuck Job of a backup would keep all later ones from beginning. It creates the Job of a restore.
 - apiGroups: [batch]
   resources: [jobs]
-  verbs: [get, delete]
+  verbs: [get, create, delete]
 # The operator reads no Secret here, though pods that it creates could mount any. It makes each cluster's context key once, and writes
 # nodes their certificates, and users their passwords; that there is one already, it learns from the refusal. (Rules cannot name
 # objects to be created.)

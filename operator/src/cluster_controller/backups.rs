@@ -1,4 +1,5 @@
-//! Scheduled backups: their CronJob, and the Jobs that it makes.
+//! Scheduled backups with their Jobs, and the restore into a new cluster.
 
+pub(super) mod restore;
 pub(super) mod schedule;
 pub(super) mod stuck_jobs;

@@ -2,6 +2,7 @@
 
 use kube::ResourceExt as _;
 
+use crate::cluster_controller::backups::restore::restore;
 use crate::cluster_controller::disks::auto_grow::grown;
 use crate::cluster_controller::disks::destroyed_disks::{confirm_named, unname_live_disks};
 use crate::cluster_controller::disks::foreign_disks::stop_foreign_nodes;
@@ -53,7 +54,7 @@ pub(super) async fn execute<N: NodeClient>(
     results
 }
 
-/// Carries a valid spec out: certificates, objects and pods, the ring, and users.
+/// Carries a valid spec out: certificates, objects and pods, the ring, users, and a restore.
 async fn carry_out<N: NodeClient>(
     cluster: &mut ValidCluster,
     world: &mut ObservedCluster,
@@ -76,4 +77,8 @@ async fn carry_out<N: NodeClient>(
     results
         .errors
         .extend(admit_users(cluster, world, context).await);
+    match restore(cluster, world, context).await {
+        Ok(said) => results.restore = said,
+        Err(error) => results.errors.push(error),
+    }
 }

@@ -53,6 +53,8 @@ pub(crate) struct ObservedCluster {
     pub(crate) created: Option<Timestamp>,
     /// Uid of the KVRing, if there is one.
     pub(crate) ring_uid: Option<String>,
+    /// Whether the ring was founded for a restore that has not ended.
+    pub(crate) awaits_restore: bool,
     /// Uid by which certificates name the cluster.
     pub(crate) certified_as: String,
     /// Objects that a deleted cluster of the same name still owns. While there are any, nothing else is read.
@@ -391,6 +393,10 @@ pub(super) async fn observe_with<N: NodeClient>(
         };
     }
     let ring_uid = ring.and_then(ResourceExt::uid);
+    let awaits_restore = ring.is_some_and(|it| {
+        it.annotations()
+            .contains_key(names::AWAITS_RESTORE_ANNOTATION)
+    });
     let ring = ring.map_or(RingView::Absent, RingView::of);
     let mut nodes = cached(context, &name, &namespace);
     let certified_as = certified_as(cluster, &nodes);
@@ -412,6 +418,7 @@ pub(super) async fn observe_with<N: NodeClient>(
         ring,
         created: cluster.creation_timestamp().map(|made| made.0),
         ring_uid,
+        awaits_restore,
         certified_as,
         left_over,
         seen: (context.now)(),

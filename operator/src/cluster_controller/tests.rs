@@ -53,6 +53,7 @@ mod pools;
 mod refusals;
 mod requests;
 mod restarts;
+mod restore;
 mod rollout;
 mod rollout_search;
 mod scale;

@@ -13,7 +13,7 @@ pub struct Backups {
     /// `claim://name/folder` in a volume claim of the namespace.
     #[schemars(
         length(max = 512),
-        regex(pattern = r"^(s3|gs|az|claim)://[^/]+(/.*)?$")
+        regex(pattern = PLACE)
     )]
     pub to: String,
     /// When one is made, in UTC and as in a CronJob; every night at two when absent.
@@ -47,12 +47,24 @@ pub struct Backups {
     pub suspended: bool,
 }
 
-impl Backups {
-    /// Returns the claim that they are kept in, and the folder there; `None` for an object store.
-    pub(crate) fn claim(&self) -> Option<(&str, &str)> {
-        let place = self.to.strip_prefix("claim://")?;
-        Some(place.split_once('/').unwrap_or((place, "")))
-    }
+/// The backup that a new cluster begins with.
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
+pub struct Restore {
+    /// Where the backups are, written as `backup.to` is.
+    #[schemars(length(max = 512), regex(pattern = PLACE))]
+    pub from: String,
+    /// Which backup, as `annulus backup list` shows it; the newest when absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64), regex(pattern = r"^[0-9][-0-9A-Za-z]*$"))]
+    pub id: Option<String>,
+}
+
+const PLACE: &str = r"^(s3|gs|az|claim)://[^/]+(/.*)?$";
+
+/// Returns the claim that a place is in, and the folder there; `None` for an object store.
+pub(crate) fn claim_of(place: &str) -> Option<(&str, &str)> {
+    let place = place.strip_prefix("claim://")?;
+    Some(place.split_once('/').unwrap_or((place, "")))
 }
 
 fn default_schedule() -> String {

@@ -20,7 +20,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::crd::auto_grow::AutoGrow;
-use crate::crd::backups::Backups;
+use crate::crd::backups::{Backups, Restore};
 use crate::crd::client_service::ClientService;
 use crate::crd::kvcluster_status::{KVClusterStatus, Operation};
 use crate::crd::pod_template::{Marks, PodTemplate};
@@ -225,6 +225,10 @@ pub struct KVClusterSpec {
     /// Scheduled backups; none when absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<Backups>,
+
+    /// A backup to fill the cluster with when its ring is founded. A cluster that has a ring already ignores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<Restore>,
 
     /// Where nodes send the spans of requests that clients trace; nowhere when absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -30,7 +30,8 @@ use serde_json::{Value, json};
 use crate::status::{ConditionType, Reason};
 
 pub use auto_grow::AutoGrow;
-pub use backups::Backups;
+pub(crate) use backups::claim_of;
+pub use backups::{Backups, Restore};
 pub use client_service::{ClientService, ServiceType};
 pub use kvcluster::{
     Approval, Consistency, ImagePullPolicy, KVCluster, KVClusterSpec, MAX_NODES_PER_POOL, Machines,

@@ -180,6 +180,9 @@ fn obstacle(facts: &Facts) -> Option<(Reason, String)> {
     if let Some(message) = &facts.retrying {
         return Some((Reason::Retrying, message.clone()));
     }
+    if let Some(message) = &facts.restoring {
+        return Some((Reason::Restoring, message.clone()));
+    }
     let site = facts.site_joining.as_ref()?;
     Some((Reason::SiteJoining, site.in_words()))
 }
@@ -228,6 +231,13 @@ fn stalled(facts: &Facts) -> Verdict {
 }
 
 fn available(quorums: Verdict, facts: &Facts, old: &[Condition]) -> Verdict {
+    if let Some(message) = facts
+        .restoring
+        .clone()
+        .filter(|_| quorums.status != "False")
+    {
+        return verdict(false, Reason::Restoring, message);
+    }
     match &facts.site_joining {
         Some(site) if !site.has_open_node && quorums.status != "False" => {
             verdict(false, Reason::SiteJoining, site.in_words())

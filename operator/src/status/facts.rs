@@ -63,6 +63,8 @@ pub(crate) struct Facts {
     pub(crate) backups: Option<(Reason, String)>,
     /// Time since when a scheduled backup has been due, and none has ended well.
     pub(crate) backup_due_since: Option<Timestamp>,
+    /// Description of the restore that a new ring awaits, if any.
+    pub(crate) restoring: Option<String>,
     /// Problems of running nodes.
     pub(crate) ailments: Ailments,
     /// Nodes that have not answered the operator for a while though their pods are ready, each with the time since
@@ -267,6 +269,7 @@ impl Facts {
             && self.stalled.is_none()
             && self.retrying.is_none()
             && self.moving.is_none()
+            && self.restoring.is_none()
             && self.disks.is_empty()
             && self.outdated.is_empty()
             && self.growing.is_empty()

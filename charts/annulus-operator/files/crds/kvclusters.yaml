@@ -604,6 +604,26 @@ spec:
                 maximum: 9.0
                 minimum: 1.0
                 type: integer
+              restore:
+                description: >-
+                  A backup to fill the cluster with when its ring is founded. A cluster that has
+                  a ring already ignores it.
+                nullable: true
+                properties:
+                  from:
+                    description: Where the backups are, written as `backup.to` is.
+                    maxLength: 512
+                    pattern: ^(s3|gs|az|claim)://[^/]+(/.*)?$
+                    type: string
+                  id:
+                    description: Which backup, as `annulus backup list` shows it; the newest when absent.
+                    maxLength: 64
+                    nullable: true
+                    pattern: ^[0-9][-0-9A-Za-z]*$
+                    type: string
+                required:
+                - from
+                type: object
               rollout:
                 default:
                   paused: false

@@ -1,5 +1,5 @@
 //! A cluster with users makes an encrypted backup by the Job of its schedule. After it is deleted, a cluster of another shape gets
-//! its keys by the steps of the manual.
+//! its keys by naming the backup in its manifest.
 
 use annulus_e2e::{
     application,
@@ -14,7 +14,7 @@ use k8s_openapi::api::{
     core::v1::{PersistentVolumeClaim, Secret},
 };
 use kube::api::{DeleteParams, PostParams};
-use serde_json::{Value, from_value, json};
+use serde_json::{from_value, json};
 
 const KEY: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
 
@@ -33,21 +33,19 @@ async fn a_deleted_cluster_comes_back_from_an_encrypted_backup() -> Result<()> {
         old.await_ready(FOUNDING).await?;
         application::run(&old, "orders-app", &["put", "greeting", "hello"], |_| {}).await?;
 
-        let said = run_job(&old, "keyless", None).await?;
+        let said = run_job(&old, "keyless").await?;
         ensure!(said.contains("there is no key"), "without a key: {said}");
         give_key(&namespace, "orders").await?;
-        let said = run_job(&old, "first", None).await?;
+        let said = run_job(&old, "first").await?;
         ensure!(said.contains("1 keys") && said.contains("encrypted; verified"), "{said}");
         let clusters = annulus_api(&namespace, "KVCluster");
         clusters.delete("orders", &DeleteParams::default()).await?;
 
         let manifest = three_secure_nodes("orders-2").replace("partitions: 64", "partitions: 16");
-        let new = KvCluster::create(&namespace, &(manifest + backup)).await?;
         give_key(&namespace, "orders-2").await?;
-        new.await_ready(FOUNDING).await?;
-        let restore = json!(["backup", "restore", "/backups/orders", "--endpoint", "orders-2:9600", "--continue"]);
-        let said = run_job(&new, "restore", Some(restore)).await?;
-        ensure!(said.contains("1 keys restored"), "{said}");
+        let restore = "  restore: {from: 'claim://backups/orders'}\n";
+        let new = KvCluster::create(&namespace, &(manifest + restore)).await?;
+        new.await_ready(2 * FOUNDING).await?;
         let said = application::run(&new, "orders-2-app", &["get", "greeting"], |_| {}).await?;
         ensure!(said.trim() == "hello", "{said}");
         Ok(())
@@ -67,8 +65,8 @@ async fn give_key(namespace: &TestNamespace, cluster: &str) -> Result<()> {
     Ok(())
 }
 
-/// Runs a Job from the cluster's CronJob once, with other arguments if there are any. Returns what it printed.
-async fn run_job(cluster: &KvCluster, name: &str, arguments: Option<Value>) -> Result<String> {
+/// Runs a Job from the cluster's CronJob once. Returns what it printed.
+async fn run_job(cluster: &KvCluster, name: &str) -> Result<String> {
     let namespace = cluster.namespace();
     let (schedules, jobs) = (namespace.api::<CronJob>(), namespace.api::<Job>());
     let schedule = eventually("there is a CronJob", FOUNDING, || async {
@@ -77,9 +75,6 @@ async fn run_job(cluster: &KvCluster, name: &str, arguments: Option<Value>) -> R
     let template = schedule.await?.spec.context("no spec")?.job_template.spec;
     let mut job = json!({"metadata": {"name": name}, "spec": template});
     job["spec"]["backoffLimit"] = json!(0);
-    if let Some(arguments) = arguments {
-        job["spec"]["template"]["spec"]["containers"][0]["args"] = arguments;
-    }
     jobs.create(&PostParams::default(), &from_value(job)?)
         .await?;
     let has_ended = |job: Option<&Job>| {

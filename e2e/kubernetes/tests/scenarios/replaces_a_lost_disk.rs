@@ -30,9 +30,6 @@ async fn a_lost_disk_is_replaced_without_help() -> Result<()> {
     let seed = seed()?;
     with_namespace("replaces-a-lost-disk", |namespace| async move {
         let cluster = KvCluster::create(&namespace, &three_nodes("orders")).await?;
-        cluster
-            .patch(json!({"spec": {"replaceAfter": "10s"}}))
-            .await?;
         cluster.await_ready(FOUNDING).await?;
         write_large_values(&cluster, KEYS).await?;
         let small = Workload::new(&cluster).await?.write(SMALL_KEYS, 200).await?;
@@ -60,6 +57,10 @@ async fn a_lost_disk_is_replaced_without_help() -> Result<()> {
             read_back(&survivors, &small.acknowledged)
         })
         .await?;
+        // Not sooner, or a node that starts slowly would be replaced before the status names it.
+        cluster
+            .patch(json!({"spec": {"replaceAfter": "10s"}}))
+            .await?;
         let copies_at = eventually("its copies are made anew", REPLACING, || async {
             let operation = cluster.status().await?["operation"].clone();
             ensure!(operation["type"] == "Replace", "{operation}");

@@ -17,7 +17,7 @@ use crate::cluster_controller::spec::validate::ValidCluster;
 use crate::cluster_controller::writes::apply::Applier;
 use crate::cluster_controller::writes::write_error::WriteError;
 use crate::context::Context;
-use crate::crd::{Backups, KVCluster};
+use crate::crd::{Backups, KVCluster, claim_of};
 use crate::lookup::Lookup as _;
 use crate::names;
 use crate::status::{Facts, Reason};
@@ -38,6 +38,13 @@ pub(crate) async fn apply_backups<N>(
     let seen = &context.cache.cron_jobs;
     let to = Applier::new(cluster, context);
     if let Some(asked) = &cluster.backup {
+        // A backup of a cluster that is still empty would count among those to keep.
+        let is_unfilled =
+            world.awaits_restore || (cluster.restore.is_some() && world.ring_uid.is_none());
+        let asked = &Backups {
+            suspended: asked.suspended || is_unfilled,
+            ..asked.clone()
+        };
         let desired = backups(cluster, asked, &usual_image(cluster, world));
         world.backups = to.apply(seen, &desired, errors).await;
         let mut faults =
@@ -60,7 +67,7 @@ async fn missing_claim(
     asked: &Backups,
     claims: Api<PersistentVolumeClaim>,
 ) -> Option<(Reason, String)> {
-    let (name, _) = asked.claim().filter(|_| !asked.suspended)?;
+    let (name, _) = claim_of(&asked.to).filter(|_| !asked.suspended)?;
     let is_missing = matches!(claims.find_metadata(name).await, Ok(None));
     let text =
         format!("there is no claim {name} in this namespace: create it, or correct spec.backup.to");

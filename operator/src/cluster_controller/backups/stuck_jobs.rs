@@ -87,7 +87,7 @@ async fn tend(
 }
 
 /// Returns the pods of a Job that are not being deleted. The cache has only those of nodes.
-async fn pods_of(job: &Job, api: Api<Pod>) -> Result<Vec<Pod>, kube::Error> {
+pub(super) async fn pods_of(job: &Job, api: Api<Pod>) -> Result<Vec<Pod>, kube::Error> {
     let uid = job.uid().unwrap_or_default();
     let labelled = ListParams::default().labels(&format!("{JOB_LABEL}={uid}"));
     let mut pods = api.list(&labelled).await?.items;
@@ -117,7 +117,7 @@ fn is_outdated(job: &Job, schedule: &CronJob) -> bool {
 }
 
 /// Returns why a Job's pod does not start, or that it has none; `None` if it may yet start, or pauses between attempts.
-fn obstacle(job: &Job, pods: &[Pod], now: Timestamp) -> Option<String> {
+pub(super) fn obstacle(job: &Job, pods: &[Pod], now: Timestamp) -> Option<String> {
     let is_due = |made: Option<Time>| has_passed(STARTS_WITHIN, made.as_ref(), now);
     if pods.is_empty() {
         let status = job.status.clone().unwrap_or_default();

@@ -1,7 +1,7 @@
-//! The CronJob for backups. It runs the `annulus` command, which is in the nodes' image.
+//! The CronJob for backups, and the Job for a restore. They run the `annulus` command, which is in the nodes' image.
 
 use annulus_tls::SITE_HOST;
-use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, JobSpec, JobTemplateSpec};
+use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, Job, JobSpec, JobTemplateSpec};
 use k8s_openapi::api::core::v1::{
     Affinity, Container, EnvFromSource, EnvVar, PodSpec, PodTemplateSpec, SecretEnvSource,
 };
@@ -15,7 +15,7 @@ use crate::cluster_controller::build::pod::{
 use crate::cluster_controller::build::{annotations, cluster_meta, with};
 use crate::cluster_controller::spec::units::bytes;
 use crate::cluster_controller::spec::validate::ValidCluster;
-use crate::crd::{Backups, ClientEncryption};
+use crate::crd::{Backups, ClientEncryption, Restore, claim_of};
 use crate::names;
 
 /// Path at which a volume claim for backups is mounted.
@@ -23,15 +23,16 @@ const MOUNT: &str = "/backups";
 
 /// Returns the CronJob for backups; `image` is the image of the nodes.
 pub(crate) fn backups(cluster: &ValidCluster, asked: &Backups, image: &str) -> CronJob {
-    let job = JobSpec {
-        // A retry keeps what was copied, as far as it has not changed since.
-        backoff_limit: Some(3),
-        template: PodTemplateSpec {
-            metadata: Some(pod_metadata(cluster)),
-            spec: Some(pod(cluster, asked, image)),
-        },
-        ..JobSpec::default()
-    };
+    let mut options = vec!["--keep".to_owned(), asked.keep.to_string()];
+    if let Some(rate) = asked.max_bytes_per_second.as_deref().and_then(bytes) {
+        options.extend(["--rate".to_owned(), rate.to_string()]);
+    }
+    options.extend(asked.encrypted.then(|| "--encrypted".to_owned()));
+    if let Some(every) = &asked.verify_every {
+        options.extend(["--verify-every".to_owned(), every.clone()]);
+    }
+    // A retry keeps what was copied, as far as it has not changed since.
+    let job = job(cluster, image, ("create", &asked.to, options), 3);
     let revision = [(names::REVISION.to_owned(), checksum(&job))];
     let spec = CronJobSpec {
         schedule: asked.schedule.clone(),
@@ -58,6 +59,39 @@ pub(crate) fn backups(cluster: &ValidCluster, asked: &Backups, image: &str) -> C
     }
 }
 
+/// Returns the Job that restores a backup into the cluster.
+pub(crate) fn restore(cluster: &ValidCluster, asked: &Restore, image: &str) -> Job {
+    let mut options = vec!["--continue".to_owned()];
+    options.extend(
+        asked
+            .id
+            .iter()
+            .flat_map(|id| ["--backup".to_owned(), id.clone()]),
+    );
+    let mut metadata = cluster_meta(cluster, names::restore(&cluster.name));
+    let annotations = metadata.annotations.get_or_insert_default();
+    annotations.insert(names::REVISION.to_owned(), checksum(asked));
+    Job {
+        metadata,
+        spec: Some(job(cluster, image, ("restore", &asked.from, options), 6)),
+        status: None,
+    }
+}
+
+/// A subcommand of `annulus backup`, its place as the spec has it, and its options.
+type Command<'a> = (&'a str, &'a str, Vec<String>);
+
+fn job(cluster: &ValidCluster, image: &str, command: Command<'_>, retries: i32) -> JobSpec {
+    JobSpec {
+        backoff_limit: Some(retries),
+        template: PodTemplateSpec {
+            metadata: Some(pod_metadata(cluster)),
+            spec: Some(pod(cluster, image, command)),
+        },
+        ..JobSpec::default()
+    }
+}
+
 /// Returns a checksum of the spec. Without it, a setting that is no longer asked for would stay, because it looks like
 /// one that Kubernetes has added.
 fn checksum(spec: &impl Serialize) -> String {
@@ -76,12 +110,14 @@ fn pod_metadata(cluster: &ValidCluster) -> ObjectMeta {
     }
 }
 
-fn pod(cluster: &ValidCluster, asked: &Backups, image: &str) -> PodSpec {
-    let claim = asked.claim();
-    let place = match claim {
-        Some((_, folder)) => format!("{MOUNT}/{folder}"),
-        None => asked.to.clone(),
-    };
+fn pod(cluster: &ValidCluster, image: &str, (verb, place, options): Command<'_>) -> PodSpec {
+    let claim = claim_of(place);
+    let place = claim.map_or_else(
+        || place.to_owned(),
+        |(_, folder)| format!("{MOUNT}/{folder}"),
+    );
+    let endpoint = format!("{}:{}", cluster.name, names::GRPC_PORT);
+    let args = ["backup", verb, &place, "--endpoint", &endpoint].map(str::to_owned);
     // Runs like the pods of the first pool that has any: on the same machines, with images from the same registry.
     let pool = cluster.pools.values().find(|pool| pool.nodes > 0);
     let template = pool.and_then(|pool| pool.pod_template.clone());
@@ -97,7 +133,7 @@ fn pod(cluster: &ValidCluster, asked: &Backups, image: &str) -> PodSpec {
         security_context: Some(pod_security(&template)),
         containers: vec![Container {
             volume_mounts: claim.map(|_| vec![mount("backups", MOUNT, false)]),
-            ..container(cluster, asked, (image, &place))
+            ..container(cluster, image, [args.into(), options].concat())
         }],
         volumes: claim.map(|(name, _)| vec![claim_volume("backups", name)]),
         affinity: machines.map(|machines| Affinity {
@@ -111,26 +147,15 @@ fn pod(cluster: &ValidCluster, asked: &Backups, image: &str) -> PodSpec {
     }
 }
 
-fn container(cluster: &ValidCluster, asked: &Backups, (image, place): (&str, &str)) -> Container {
-    let endpoint = format!("{}:{}", cluster.name, names::GRPC_PORT);
-    let args = ["backup", "create", place, "--endpoint", &endpoint];
-    let mut args = Vec::from(args.map(str::to_owned));
-    args.extend(["--keep".to_owned(), asked.keep.to_string()]);
-    let rate = asked.max_bytes_per_second.as_deref().and_then(bytes);
-    if let Some(rate) = rate {
-        args.extend(["--rate".to_owned(), rate.to_string()]);
-    }
-    args.extend(asked.encrypted.then(|| "--encrypted".to_owned()));
-    if let Some(every) = &asked.verify_every {
-        args.extend(["--verify-every".to_owned(), every.clone()]);
-    }
+fn container(cluster: &ValidCluster, image: &str, args: Vec<String>) -> Container {
+    let resources = cluster.backup.as_ref().and_then(|it| it.resources.as_ref());
     Container {
         name: "backup".to_owned(),
         image: Some(image.to_owned()),
         image_pull_policy: Some(cluster.image_pull_policy.as_str().to_owned()),
         command: Some(vec!["annulus".to_owned()]),
         args: Some(args),
-        resources: asked.resources.as_ref().map(requirements),
+        resources: resources.map(requirements),
         env: cluster.client_secret().map(|_| vec![issued_certificate()]),
         env_from: Some(environment(cluster)),
         termination_message_policy: Some("FallbackToLogsOnError".to_owned()),

@@ -27,7 +27,7 @@ use crate::crd::{KVNode, Pool};
 use crate::names;
 
 pub(crate) use authority_map::authority_map;
-pub(crate) use backups::backups;
+pub(crate) use backups::{backups, restore};
 pub(crate) use certificate::certificate;
 pub(crate) use claim::{asked_size, claim, disk_size, fitted, granted, is_pending, without_growth};
 pub(crate) use context_key::{CONTEXT_KEY_FILE, context_key};

@@ -55,6 +55,8 @@ pub(crate) struct PassResults {
     pub(crate) key_lost: bool,
     /// Result of issuing certificates.
     pub(crate) certified: Certified,
+    /// What is to be said of the Job of a restore.
+    pub(crate) restore: Option<(Reason, String)>,
     /// Which nodes may be evicted.
     pub(crate) evictions: Option<Evictions>,
     /// Result of the steps on the ring's membership.
@@ -136,6 +138,7 @@ pub(crate) fn gather_facts(
         refuses_plain: round.certified.refuses_plain,
         backups: state_of_backups(cluster, world, due_since),
         backup_due_since: due_since,
+        restoring: restoring(world, round),
         events: round.events(),
         accepted: plan.accepted.clone(),
         site_joining: valid.and_then(|valid| site_joining(cluster, valid, world)),
@@ -149,6 +152,15 @@ pub(crate) fn gather_facts(
         nodes,
         ready,
     }
+}
+
+/// Describes the restore that the ring awaits; `None` if it awaits none.
+fn restoring(world: &ObservedCluster, round: &PassResults) -> Option<String> {
+    let said = round.restore.as_ref().map(|(_, text)| text.as_str());
+    let said = said.unwrap_or("its Job begins once all nodes serve");
+    world
+        .awaits_restore
+        .then(|| format!("spec.restore has not ended; {said}"))
 }
 
 /// Whether there was a ring, and the KVRing does not tell what it is.
@@ -384,6 +396,10 @@ fn stalled(
         findings.find_map(wish_beyond_the_ring),
         invalid(wanted),
         waits,
+        round
+            .restore
+            .clone()
+            .filter(|it| it.0 == Reason::RestoreFailed),
         halted(world).filter(|_| !is_paused),
         refused(round),
         (!growth.refused.is_empty()).then(|| (Reason::DiskCannotGrow, listed(&growth.refused))),

@@ -36,7 +36,7 @@ use crate::cluster_controller::writes::apply::{delete, delete_unchanged, merge, 
 use crate::cluster_controller::writes::write_error::{ObjectName, WriteError};
 use crate::context::Context;
 use crate::crd::{Approval, DesiredNodeState, KVCluster, KVNode, KVRing, RetentionPolicy};
-use crate::names::node_addresses;
+use crate::names::{self, node_addresses};
 use crate::node_client::{NodeAddress, NodeClient, NodeReport};
 use crate::status::Reason;
 
@@ -204,6 +204,7 @@ async fn take<N: NodeClient>(
                 desired.replication_factor,
                 founders.len()
             );
+            world.awaits_restore = cluster.restore.is_some();
             record(placement, cluster, world, context).await?;
             round.events.push((Reason::RingFounded, text));
             Ok(true)
@@ -295,6 +296,21 @@ async fn own_ring<N>(
     }
 }
 
+/// Notes in the KVRing that it awaits no restore any more.
+pub(crate) async fn note_restored<N>(
+    cluster: &ValidCluster,
+    world: &mut ObservedCluster,
+    context: &Context<N>,
+) -> Result<(), WriteError> {
+    let Some(placement) = world.ring.placement().cloned() else {
+        return Ok(());
+    };
+    world.awaits_restore = false;
+    let recorded = record(placement, cluster, world, context).await;
+    world.awaits_restore = recorded.is_err();
+    recorded
+}
+
 /// Records a placement. Without a record it uses `create`, so that of two operators only one founds a ring; otherwise
 /// it replaces exactly the record that was read.
 async fn record<N>(
@@ -308,6 +324,10 @@ async fn record<N>(
     }
     let rings: Api<KVRing> = context.api(&cluster.namespace);
     let mut ring = build::ring(cluster, &placement);
+    if world.awaits_restore {
+        let note = names::AWAITS_RESTORE_ANNOTATION.to_owned();
+        ring.annotations_mut().insert(note, "true".to_owned());
+    }
     let params = post_params();
     let written = match &world.ring {
         RingView::Recorded { version, .. } => {

@@ -16,7 +16,7 @@ use crate::cluster_controller::spec::units::{bytes, duration};
 use crate::cluster_controller::writes::sites::valid_sites;
 use crate::crd::{
     Approval, Backups, ClientEncryption, ClientService, Consistency, ImagePullPolicy, KVCluster,
-    MAX_NODES_PER_POOL, Machines, Marks, Pool, Redis, Rollout, Sites, Traces, int64,
+    MAX_NODES_PER_POOL, Machines, Marks, Pool, Redis, Restore, Rollout, Sites, Traces, int64,
 };
 use crate::names;
 
@@ -148,6 +148,8 @@ pub(crate) struct ValidCluster {
     pub(crate) sites: Option<Sites>,
     /// Settings of backups; `None` if there are to be none.
     pub(crate) backup: Option<Backups>,
+    /// The backup that a new ring is filled with, if any.
+    pub(crate) restore: Option<Restore>,
     /// Settings of tracing; `None` if no traces are sent.
     pub(crate) traces: Option<Traces>,
     /// Settings for Redis clients; `None` for the nodes' defaults.
@@ -265,6 +267,7 @@ pub(crate) fn validate(
         tls,
         is_certified: false,
         backup: spec.backup.clone(),
+        restore: spec.restore.clone(),
         traces: spec.traces.as_ref().map(valid_traces).transpose()?,
         redis: spec.redis.clone(),
         replication_factor,
