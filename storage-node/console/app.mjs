@@ -65,7 +65,7 @@ function useTime(ahead) {
 
 function App() {
   const main = useRef(null), at = usePath(main);
-  const [{ state, ahead, error, heard }, setNews] = useState({ state: null, ahead: 0, error: null });
+  const [{ state, ahead, error, heard, needsLogin }, setNews] = useState({ state: null, ahead: 0, error: null });
   const ring = useRing(state), now = useTime(ahead);
   useEffect(() => watch(news => setNews(before => ({ ...news, heard: news.error ? before.heard : Date.now() }))), []);
   const [title, Page] = PAGES[at[0]] ?? PAGES[''], isFounded = state?.verdict !== 'founding';
@@ -79,18 +79,22 @@ function App() {
       ${state && html`<p class="asked">${state.cluster_name && html`<b>${state.cluster_name}</b>, `}as ${state.asked} sees it
         <span class=${`pulse ${error ? 'old' : ''}`}>${error ? 'not live' : 'live'}</span></p>`}
     </header>
-    ${error && state && html`<div class="banner" role="status" data-stale>No news from this node: ${error}. What you see is of ${clock(heard)}; trying again.</div>`}
+    ${error && state && !needsLogin && html`<div class="banner" role="status" data-stale>No news from this node: ${error}. What you see is of ${clock(heard)}; trying again.</div>`}
     <main id="main" ref=${main} tabindex="-1">
-      ${!state || (isFounded && !ring)
-        ? html`<${Waiting} error=${error}/>`
+      ${!state || needsLogin || (isFounded && !ring)
+        ? html`<${Waiting} error=${error} needsLogin=${needsLogin}/>`
         : isFounded || EARLY.includes(Page)
-          ? html`<${Page} state=${state} ring=${ring} now=${now} at=${at.slice(1)}/>`
+          ? html`<${Page} state=${state} ring=${ring} now=${now} at=${at.slice(1)} isStale=${Boolean(error)}/>`
           : html`<h1>${title}</h1><p>There is no ring yet: <a href=${link('')}>what it waits for</a>.</p>`}
     </main>`;
 }
 
 /** Nothing is known yet. An answer usually comes before anybody reads that. */
-function Waiting({ error }) {
+function Waiting({ error, needsLogin }) {
+  if (needsLogin) {
+    return html`<section class="verdict" role="status"><div><h1>Log in</h1><p>The node says: ${error}.</p>
+      <button type="button" onClick=${() => location.reload()}>Log in</button></div></section>`;
+  }
   if (error) return html`<section class="verdict" role="status"><div><h1>This node does not answer</h1><p>Why: ${error}. Trying again.</p></div></section>`;
   return html`<p class="waiting dim">Asking the node…</p>`;
 }

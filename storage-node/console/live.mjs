@@ -46,7 +46,8 @@ export async function ask(path, signal) {
 
 /**
  * Tells `onNews` of each `{state, ahead, error}`: `ahead` is by how many milliseconds the node's clock is ahead of this one;
- * with an error the last state stays. Pages that nobody sees have no stream: browsers give a host only six.
+ * with an error the last state stays, and `needsLogin` says whether the node wants a password.
+ * Pages that nobody sees have no stream: browsers give a host only six.
  */
 export function watch(onNews) {
   let state = null, ahead = 0, pause = 500, current = null, retry = 0;
@@ -84,7 +85,10 @@ export function watch(onNews) {
     } catch (error) {
       if (stop !== current || stop.signal.reason === 'hidden') return;
       const reason = stop.signal.aborted ? 'it has said nothing for a while' : error instanceof TypeError ? 'it can’t be reached' : error.message;
-      onNews({ state, ahead, error: reason });
+      const needsLogin = error.status === 401;
+      onNews({ state, ahead, error: reason, needsLogin });
+      // Each further try would make the browser ask for a password again.
+      if (needsLogin) return;
       retry = setTimeout(run, pause);
       pause = Math.min(2 * pause, 10_000);
     } finally {

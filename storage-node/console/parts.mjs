@@ -45,11 +45,21 @@ export function Command({ children }) {
   </div>`;
 }
 
-/** A field that keeps what is typed until `value` changes. A plain one is reset whenever the page is drawn: every second. */
-export function Field({ value, ...rest }) {
-  const [typed, setTyped] = useState(value);
-  useLayoutEffect(() => setTyped(value), [value]);
-  return html`<input ...${rest} value=${typed} onInput=${event => setTyped(event.currentTarget.value)}/>`;
+/**
+ * A field that keeps what is typed. A plain one is reset whenever the page is drawn: every second. It takes another `value`
+ * unless that was typed here: with `onInput` it comes back, and may lag behind.
+ */
+export function Field({ value, onInput, ...rest }) {
+  const [typed, setTyped] = useState(value), echoes = useRef(new Set());
+  useLayoutEffect(() => {
+    if (!echoes.current.has(value)) setTyped(value);
+  }, [value]);
+  const take = event => {
+    if (onInput) echoes.current.add(event.currentTarget.value);
+    setTyped(event.currentTarget.value);
+    onInput?.(event);
+  };
+  return html`<input ...${rest} value=${typed} onInput=${take} onBlur=${() => echoes.current.clear()}/>`;
 }
 
 /** A part of a whole, with words beside it: the bar alone says nothing to those who can't see it. */

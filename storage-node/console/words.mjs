@@ -57,9 +57,18 @@ export function quoted(text) {
   return `$'${text.replace(/[\\']/g, escaped).replace(UNSEEN, escaped)}'`;
 }
 
+/** Where `annulus` looks for a ring by itself. */
+const USUAL_ENDPOINT = '127.0.0.1:9700';
+
+/** The option that makes a command ask this node, if it needs one. On Kubernetes the addresses of nodes are of no use from outside. */
+export function endpoint(state, ring) {
+  const address = ring.nodes.find(({ name }) => name === state.asked)?.grpc;
+  return !address || address === USUAL_ENDPOINT || state.cluster_name?.includes('/') ? '' : ` --endpoint ${quoted(address)}`;
+}
+
 /** The command that writes a key; `null`: no command can name it. Without a context it replaces all that is there when it is run. */
-export function putting(key, value, keyspace, context, option) {
+export function putting(key, value, keyspace, context, options = '') {
   if (key.includes('\0')) return null;
-  const where = `--keyspace ${quoted(keyspace)}${context ? ` --context ${quoted(JSON.stringify(context))}` : ''}${option ? ` ${option}` : ''}`;
+  const where = `--keyspace ${quoted(keyspace)}${context ? ` --context ${quoted(JSON.stringify(context))}` : ''}${options}`;
   return key.startsWith('-') ? `annulus put ${where} -- ${quoted(key)} ${value}` : `annulus put ${quoted(key)} ${value} ${where}`;
 }

@@ -6,7 +6,7 @@ import { ask } from '../live.mjs';
 import { Command, Field, Liveness, NodeLink, link } from '../parts.mjs';
 import { ownerSets } from '../ring.mjs';
 import { readable } from '../value.mjs';
-import { bytes, clock, count, putting, several, span } from '../words.mjs';
+import { bytes, clock, count, endpoint, putting, several, span } from '../words.mjs';
 
 const PAGE = 50;
 
@@ -27,7 +27,7 @@ const SPARING = { siblings: '--blind', strong: '--if-absent' };
 
 /** `at`: keyspace and key. */
 export function Data({ state, ring, at: [keyspace = 'kv', key = ''] }) {
-  const [keyspaces, setKeyspaces] = useState([]);
+  const [keyspaces, setKeyspaces] = useState([]), [turn, setTurn] = useState(0), again = () => setTurn(turn + 1);
   useEffect(() => {
     const stop = new AbortController();
     followKeyspaces(keyspace, stop.signal, setKeyspaces);
@@ -36,22 +36,23 @@ export function Data({ state, ring, at: [keyspace = 'kv', key = ''] }) {
   const rules = keyspaces.find(one => one.name === keyspace);
   const policy = rules?.conflict ?? (keyspace === 'types' ? 'types' : 'siblings');
   return html`<h1>Data</h1>
-    <${Ask} keyspaces=${keyspaces} keyspace=${keyspace} name=${key}/>
+    <${Ask} keyspaces=${keyspaces} keyspace=${keyspace} name=${key} again=${again}/>
     ${rules?.conflict && html`<p class="dim">${keyspace}: ${POLICIES[policy]};
       ${` reads ask ${LEVELS[rules.read] ?? `${rules.read} owners`}, writes are on the disks of ${LEVELS[rules.write] ?? `${rules.write} owners`}`}${rules.default_ttl ? `; values live for ${span(rules.default_ttl * 1000)}` : ''}${rules.evict ? '; it is a cache: the least used keys are evicted when it is full' : ''}.</p>`}
     <div class="split data">
       <div>${key
-        ? html`<${Value} key=${`${keyspace}/${key}`} keyspace=${keyspace} name=${key} state=${state} ring=${ring} policy=${policy} isCache=${rules?.evict}/>`
-        : html`<p>Type a key, or look which there are.</p><${Command}>annulus put greeting hello<//>`}</div>
+        ? html`<${Value} key=${`${keyspace}/${key}`} keyspace=${keyspace} name=${key} state=${state} ring=${ring} policy=${policy} isCache=${rules?.evict} turn=${turn} again=${again}/>`
+        : html`<p>Type a key, or look which there are.</p><${Command}>annulus put greeting hello${endpoint(state, ring)}<//>`}</div>
       <${Keys} key=${keyspace} keyspace=${keyspace} chosen=${key}/>
     </div>`;
 }
 
-function Ask({ keyspaces, keyspace, name }) {
+function Ask({ keyspaces, keyspace, name, again }) {
   const go = event => {
     event.preventDefault();
     const fields = new FormData(event.currentTarget.form ?? event.currentTarget);
     const key = fields.get('key');
+    if (key === name && fields.get('keyspace') === keyspace) again();
     location.hash = key ? link('data', fields.get('keyspace'), key) : link('data', fields.get('keyspace'));
   };
   // The address may name one that is gone.
@@ -96,9 +97,9 @@ export function followCopies(query, signal, onFound) {
   look(AGAIN[0]);
 }
 
-function Value({ keyspace, name, state, ring, policy, isCache }) {
+function Value({ keyspace, name, state, ring, policy, isCache, turn, again }) {
   const form = policy === 'types' ? 'types' : 'kv';
-  const [level, setLevel] = useState(''), [turn, again] = useState(0);
+  const [level, setLevel] = useState('');
   const [{ answer, error, took }, setAnswer] = useState({});
   const [partition, setPartition] = useState(null), [{ copies, ancestors }, setFound] = useState({ copies: [] });
   useEffect(() => {
@@ -116,13 +117,13 @@ function Value({ keyspace, name, state, ring, policy, isCache }) {
     if (form === 'kv') followCopies(query, stop.signal, setFound);
     return () => stop.abort();
   }, [keyspace, name, form, level, turn]);
-  const values = answer?.values ?? [], merged = putting(name, 'MERGED', keyspace, answer?.context);
-  const hello = SPARING[policy] && putting(name, 'hello', keyspace, undefined, SPARING[policy]);
+  const values = answer?.values ?? [], merged = putting(name, 'MERGED', keyspace, answer?.context, endpoint(state, ring));
+  const hello = SPARING[policy] && putting(name, 'hello', keyspace, undefined, ` ${SPARING[policy]}${endpoint(state, ring)}`);
   return html`<section>
     <div class="title"><h2><code>${name}</code></h2>
       <label>asking <select value=${level} onChange=${event => setLevel(event.currentTarget.value)}>
         <option value="">as usual</option>${(policy === 'strong' ? ['one'] : ['one', 'quorum', 'all']).map(one => html`<option key=${one} value=${one}>${LEVELS[one]}</option>`)}</select></label>
-      <button type="button" onClick=${() => again(turn + 1)}>Read again</button></div>
+      <button type="button" onClick=${again}>Read again</button></div>
     <div aria-live="polite">
       ${error?.status === 404 && html`<p>There is no such key in ${keyspace}.</p>${hello && html`<${Command}>${hello}<//>`}`}
       ${error && error.status !== 404 && html`<p class="problem warning">${error.message}</p>`}
@@ -130,7 +131,7 @@ function Value({ keyspace, name, state, ring, policy, isCache }) {
       ${values.map((value, index) => html`<${Shown} key=${index} value=${value}/>`)}
       ${values.length > 1 && copies.length > 0 && html`<${Ancestors} versions=${ancestors}/>`}
       ${answer?.type && html`<${Typed} found=${answer}/>`}
-      ${values.length > 1 && merged && html`<${Command}>${merged}<//>`}
+      ${values.length > 1 && merged && html`<${Command}>${merged}<//><p class="dim">Write your value in place of MERGED.</p>`}
       ${took !== undefined && html`<p class="dim">Answered in ${took < 10 ? took.toFixed(1) : Math.round(took)} ms${policy !== 'siblings' ? '' : '; all that a reader knows of the key goes back with its next write, as the context'}.</p>`}
     </div>
     ${partition !== null && partition < ring.partitions && html`<h3>Where it is</h3><ul class="owners">${[...new Set(ownerSets(ring, partition).flat())].map(owner => {
@@ -143,7 +144,9 @@ function Value({ keyspace, name, state, ring, policy, isCache }) {
   </section>`;
 }
 
-const version = ({ written_ms, expires_ms, bytes: size }) => `${size !== undefined ? bytes(size) : expires_ms ? 'the expired value' : 'the delete'} of ${clock(written_ms)}`;
+/** Concurrent versions may agree in size and time, and never in their ids. */
+const version = ({ id, written_ms, expires_ms, bytes: size }, _, all) =>
+  `${size !== undefined ? bytes(size) : expires_ms ? 'the expired value' : 'the delete'} of ${clock(written_ms)}${all.length > 1 ? ` (version ${id})` : ''}`;
 
 /** What an owner has of a key, in words. */
 function has({ copy, has: versions, lacks, silent }) {

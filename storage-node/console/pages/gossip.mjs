@@ -49,13 +49,14 @@ export function TryIt({ state, ring, others }) {
   // With one or two copies, some keys would be gone with it.
   if (share(ring, name => name === victim, quorum) < 1) return null;
   const [namespace, cluster] = state.cluster_name?.split('/') ?? [];
+  const port = Number(ring.nodes.find(({ name }) => name === victim)?.grpc?.split(':').at(-1));
   return html`<section><h2>Try it</h2>
     <p>Stop a node and watch: it becomes a suspect, then it is down, and reads and writes go on. ${cluster
       ? 'Its pod comes back by itself, with its data.'
       : 'To bring it back, end the local ring with Ctrl-C and start it again.'}</p>
     <${Command}>${cluster
       ? `kubectl delete pod ${victim} --namespace ${namespace} --force`
-      : `kill -9 $(cat ~/.local/state/annulus/dev/${victim}/pid)`}<//>
+      : `kill -9 $(lsof -t -i tcp:${port} -s tcp:listen)`}<//>
     <p>Or play with a ring that is <a href=${link('learn', 'gossip')}>made up</a>.</p>
   </section>`;
 }

@@ -12,8 +12,8 @@ const RANK = { down: 0, suspect: 1, alive: 2 };
 
 const DISKS = { ok: '', low: 'disk is filling up', full: 'disk is full', damaged: 'replicas are being repaired', hung: 'disk does not answer' };
 
-export const Now = ({ state, ring, now }) => html`
-  <${Verdict} state=${state} ring=${ring} now=${now}/>
+export const Now = ({ state, ring, now, isStale }) => html`
+  <${isStale ? Silent : Verdict} state=${state} ring=${ring} now=${now}/>
   ${state.problems.slice(1).map(problem => html`<${Problem} key=${problem.id} problem=${problem} now=${now}/>`)}
   ${state.verdict !== 'founding' && html`<${Partitions} state=${state} ring=${ring}/><${Lately} asked=${state.asked}/><${Arrivals} state=${state}/><${Nodes} state=${state} now=${now}/>`}
   <div class="columns">
@@ -34,6 +34,19 @@ export function headline(state, ring) {
     degraded: [worst?.severity === 'critical' ? worst.title : `Serving. ${worst?.title}`, worst?.text],
     unavailable: [worst?.title, worst?.text],
   }[state.verdict];
+}
+
+/** In place of a verdict that may be out of date: where else to ask. */
+function Silent({ state, ring }) {
+  const others = (ring?.nodes ?? []).filter(({ name }) => name !== state.asked && state.nodes[name]?.liveness === 'alive').slice(0, 5);
+  const [namespace, cluster] = state.cluster_name?.split('/') ?? [];
+  return html`<section class="verdict" data-verdict="unknown"><div aria-live="polite">
+    <h1>This node does not answer</h1>
+    <p>How the cluster is now, ${state.asked} can’t say.${others.length > 0 && ' Ask another node:'}</p>
+    ${cluster
+      ? others.length > 0 && html`<${Command}>kubectl port-forward pod/${others[0].name} 9601 --namespace ${namespace}<//>`
+      : html`<ul>${others.map(({ name, http }) => html`<li key=${name}><a href=${`//${http}/console/`}>${name}</a></li>`)}</ul>`}
+  </div></section>`;
 }
 
 function Verdict({ state, ring, now }) {

@@ -5,7 +5,7 @@ import { ask } from '../live.mjs';
 import { Bar, Command, Facts, Field, Liveness, NodeLink, Since, link, useRows } from '../parts.mjs';
 import { Picture } from '../picture.mjs';
 import { inOrder, ownerSets } from '../ring.mjs';
-import { bytes, count, percent, several } from '../words.mjs';
+import { bytes, count, endpoint, percent, several } from '../words.mjs';
 
 /** `at`: nothing, `node NAME`, `partition NUMBER` or `key KEYSPACE KEY`. */
 export function Ring({ state, ring, now, at }) {
@@ -51,7 +51,7 @@ function FindKey({ at: [keyspace = 'kv', key = ''] }) {
     location.replace(key ? link('ring', 'key', keyspace, key) : link('ring'));
   };
   return html`<form class="find" onSubmit=${find}>
-    <label>Find a key <input name="key" value=${key} onInput=${find} placeholder="user:42" autocomplete="off" spellcheck="false" maxlength="256"/></label>
+    <label>Find a key <${Field} name="key" value=${key} onInput=${find} placeholder="user:42" autocomplete="off" spellcheck="false" maxlength="256"/></label>
     <label>in <${Field} name="keyspace" value=${keyspace} onChange=${find} size="8" autocomplete="off" spellcheck="false"/></label>
   </form>`;
 }
@@ -90,7 +90,7 @@ function Node({ state, ring, name, now }) {
       ['gRPC', member && html`<code>${member.grpc}</code>`],
       ['HTTP', member && html`<code>${member.http}</code>`],
     ]}/>
-    <${Command}>${cluster ? `kubectl describe pod ${name} --namespace ${namespace}` : `annulus node ${name}`}<//>
+    <${Command}>${cluster ? `kubectl describe pod ${name} --namespace ${namespace}` : `annulus node ${name}${endpoint(state, ring)}`}<//>
   </section>`;
 }
 

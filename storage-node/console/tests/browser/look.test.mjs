@@ -187,6 +187,50 @@ test('what is being typed stays while the page is drawn anew', WITHIN, async () 
   assert.deepEqual(kept, ['orders', 'orders']);
 });
 
+test('a key is typed whole although the address lags behind it, and can be taken away', WITHIN, async () => {
+  for (const hash of ['#/ring/key/kv/a', '#/learn/write/a']) {
+    const page = await browser.open(`${url}console/${hash}`), input = 'document.querySelector("form.find input")';
+    await page.see('form.find input');
+    const type = text => page.evaluate(`${input}.value = '${text}', ${input}.dispatchEvent(new Event('input'))`);
+    for (const text of ['ab', 'abc']) await type(text);
+    await page.go(`${hash}b`);
+    await page.settle();
+    assert.equal(await page.evaluate(`${input}.value`), 'abc', hash);
+    await type('');
+    await page.settle();
+    assert.equal(await page.evaluate(`${input}.value`), '', hash);
+    await page.close();
+  }
+});
+
+test('the key that is shown is read again, and its versions can be told apart', WITHIN, async () => {
+  let reads = 0;
+  const answer = (asked, response) => (asked.url.endsWith('/kv/cart') && ++reads > 1 ? response.writeHead(404).end() : small.answer(asked, response));
+  const page = await browser.open(`${await open({ answer })}console/#/data/kv/cart`);
+  await page.see('[data-sibling]');
+  assert.match(await page.see('[data-copy=same]'), /16 B of .* \(version a:1\), 16 B of .* \(version b:1\)/);
+  await page.evaluate('document.querySelector("form.find").requestSubmit()');
+  await page.see('main:not(:has([data-sibling]))');
+  await page.close();
+});
+
+test('a write that too few owners can take is shown as refused', WITHIN, async () => {
+  const ring = new MadeUp({ nodes: 5, partitions: 64 });
+  const answer = (asked, response) => (asked.url.includes('key=') ? response.end('{"partition": 1, "token": "0"}') : ring.answer(asked, response));
+  const page = await browser.open(`${await open({ answer })}console/#/learn/write`);
+  await page.see('.steps:not(:has([data-refused]))');
+  ring.lose(2);
+  assert.match(await page.see('[data-refused]'), /2 of 3 owners must take it, and only 1 can/);
+  await page.close();
+});
+
+test('who has not logged in is asked to', WITHIN, async () => {
+  const refusal = JSON.stringify({ error: { code: 'unauthenticated', message: 'the password is wrong' } });
+  const page = await browser.open(await open({ answer: (_, response) => response.writeHead(401).end(refusal) }));
+  assert.equal(await page.see('h1'), 'Log in');
+  await page.close();
+});
+
 test('of a value with a type nothing is left out or rounded in silence', WITHIN, async () => {
   const said = '{"type":"map","value":{"id":9007199254740993},"value_base64":{"Yg==":"/w=="}}';
   const answer = (asked, response) => (asked.url.includes('/types/') ? response.end(said) : small.answer(asked, response));

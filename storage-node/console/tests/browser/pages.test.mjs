@@ -87,6 +87,13 @@ test('values that were written without knowing of each other are shown with what
   await page.see('[data-lately] path', 20);
 });
 
+test('commands act on this ring, whatever its ports', WITHIN, async () => {
+  const port = node => new URL(ring.http(node)).port - 1;
+  assert.equal(await live[2].see('.command code'), `kill -9 $(lsof -t -i tcp:${port(4)} -s tcp:listen)`);
+  await page.go('#/data');
+  assert.equal(await page.see('.data .command code'), `annulus put greeting hello --endpoint 127.0.0.1:${port(1)}`);
+});
+
 test('a node that is added is seen to get its share under load, and to lose none of it on the way', WITHIN, async () => {
   const [, onRing] = live;
   await page.go('#/');
@@ -150,5 +157,7 @@ test('whoever looks on holds up no node that is to end, and keeps what was seen 
   const took = await ring.end(1);
   assert.ok(took < 2000, `it ended after ${took} ms`);
   assert.match(await page.see('[data-stale]'), /^No news from this node/);
-  await page.see('[data-verdict=unavailable]');
+  assert.equal(await page.see('[data-verdict=unknown] h1'), 'This node does not answer');
+  assert.equal(await page.evaluate('document.querySelector("[data-verdict=unknown] a").href'), `${ring.http(5)}/console/`);
+  await page.see('[data-node=node-2][data-liveness=down]');
 });
