@@ -127,7 +127,7 @@ fn read_token(path: &Path) -> Result<MetadataValue<Ascii>, ClientError> {
         }
         refused(&error.to_string())
     };
-    let token = std::fs::read_to_string(path).map_err(unread)?;
+    let token = annulus_tls::text_of(&std::fs::read(path).map_err(unread)?);
     let token = Some(token.trim()).filter(|token| !token.is_empty());
     let header = token.and_then(|token| header("Bearer", token));
     header.ok_or_else(|| refused("there is none"))

@@ -191,8 +191,18 @@ async fn a_lost_ring_comes_back_in_another_size_and_a_damaged_object_does_not() 
     let restored = ring.annulus(1, &["backup", "restore", place]);
     assert!(names(&restored, &damaged), "{restored:?}");
     assert!(restored.stdout.contains("not all of them"), "{restored:?}");
-    let lost = missing(&client).await;
-    assert!((1..KEYS as usize / 4).contains(&lost), "{lost}");
+    for command in [
+        &["get", "key-1"][..],
+        &["put", "key-1", "early"],
+        &["status"],
+    ] {
+        let refused = ring.annulus(1, command);
+        let said = refused.stderr + &refused.stdout;
+        assert!(
+            refused.code != 0 && said.contains("is being restored"),
+            "{said}"
+        );
+    }
     let half = ring.annulus(1, &create);
     assert!(half.stderr.contains("not restored completely"), "{half:?}");
 

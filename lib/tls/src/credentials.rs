@@ -21,6 +21,7 @@ use tokio_rustls::TlsAcceptor;
 use crate::dialer::Dialer;
 use crate::gathering::Gathering;
 use crate::identity::{Identity, Role, SITE_HOST};
+use crate::text::text_of;
 
 /// Protocols offered on accepted connections: HTTP/2, or HTTP/1 where that is served.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
@@ -322,7 +323,7 @@ impl Credentials {
 const NO_PEM: &str = "is not PEM of the right kind; has it kept its line breaks?";
 
 fn read_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, CertificateError> {
-    PrivateKeyDer::from_pem_slice(pem).map_err(|_| unusable("tls.key", NO_PEM))
+    PrivateKeyDer::from_pem_slice(text_of(pem).as_bytes()).map_err(|_| unusable("tls.key", NO_PEM))
 }
 
 pub(crate) fn authorities(pem: &[u8]) -> Result<RootCertStore, CertificateError> {
@@ -353,7 +354,8 @@ fn certificates(
     file: &'static str,
     pem: &[u8],
 ) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    let pem = text_of(pem);
+    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
     let all = all.map_err(|_| unusable(file, NO_PEM))?;
     if all.is_empty() {
         return Err(unusable(file, "there is no certificate in it"));

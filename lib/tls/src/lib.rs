@@ -27,6 +27,7 @@ mod identity;
 mod terms;
 #[cfg(test)]
 mod tests;
+mod text;
 
 pub use authority::{Authority, IssueError, Issued, Lifetime, Subject};
 pub use certificates::{
@@ -40,3 +41,4 @@ pub use followed::{Files, Followed, InFiles};
 pub use gathering::Gathering;
 pub use identity::{Identity, Role, SITE_HOST};
 pub use terms::{Clients, Stage, Terms};
+pub use text::text_of;

@@ -162,6 +162,27 @@ fn who_comes_back_with_an_expired_certificate_is_trusted_as_long_as_its_authorit
     assert!(!other.credentials(SERVER, ALWAYS).trusts(&caller));
 }
 
+#[test]
+fn files_count_however_an_editor_has_saved_them() {
+    let (signer, other) = (Signer::new(), Signer::new());
+    let pem = signer.pem(SERVER, ALWAYS);
+    let marked = |file: &[u8]| {
+        format!(
+            "\u{feff}{}",
+            str::from_utf8(file).unwrap().replace('\n', "\r\n")
+        )
+    };
+    let wide = marked(&pem.key);
+    let saved = Pem {
+        certificate: marked(&pem.certificate).into(),
+        key: wide.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        authorities: (marked(&pem.authorities) + &marked(other.1.as_bytes())).into(),
+    };
+    let chain = credentials::Chain::read(&other.pem(CLIENT, ALWAYS).certificate).unwrap();
+    let caller = Caller::of(chain, UnixTime::now()).unwrap();
+    assert!(Credentials::read(&saved).unwrap().trusts(&caller));
+}
+
 #[tokio::test]
 async fn who_does_not_speak_tls_is_told_from_who_is_not_believed() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -206,6 +206,12 @@ impl ClientEdge {
     ) -> Result<Arc<Keyspace>, RequestError> {
         self.may(name, right)?;
         self.0.coordinator.site_notes().admit(name)?;
+        // Reads would miss keys, and the restore could replace or lose writes.
+        if self.0.agreement.keyspaces().has_restore_mark() && !name.marks_a_restore() {
+            let message = "a backup is being restored into this cluster, and not all keys are there yet; try again \
+                           when the restore has ended, or see `annulus status`";
+            return Err(RequestError::rejected(ErrorCode::Unavailable, message));
+        }
         let deadline = self.0.clock.now() + self.0.limits.default_request_timeout;
         self.0.agreement.find(name, deadline).await
     }

@@ -47,8 +47,8 @@ fn parse_keys(content: &[u8]) -> Option<(Key, Option<Key>)> {
     if let Ok(raw) = content.try_into() {
         return Some((raw, None));
     }
-    let words = content.split(u8::is_ascii_whitespace);
-    let mut words = words.filter(|word| !word.is_empty());
+    let text = annulus_tls::text_of(content);
+    let mut words = text.split_ascii_whitespace();
     let first = Key::from_hex(words.next()?).ok()?;
     let other = words.next().map(Key::from_hex).transpose().ok()?;
     words.next().is_none().then_some((first, other))

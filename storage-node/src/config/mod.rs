@@ -307,11 +307,11 @@ impl Config {
 
     /// Reads a configuration file without validating it: flags may still fill in what it leaves out.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
-        let text = std::fs::read_to_string(path).map_err(|source| ConfigError::Read {
+        let bytes = std::fs::read(path).map_err(|source| ConfigError::Read {
             path: path.to_owned(),
             source,
         })?;
-        Self::parse(&text)
+        Self::parse(&annulus_tls::text_of(&bytes))
     }
 
     /// Parses YAML without validating the values.

@@ -60,6 +60,15 @@ impl WritesFirst {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_body_that_announces_too_much_is_not_waited_for() {
+    let ring = Cluster::start(1, EngineKind::Memory).await;
+    let mut client = WritesFirst::connect(ring.addresses(0).http).await;
+    let request = b"PUT /kv/k HTTP/1.1\r\nhost: a\r\ncontent-length: 10000000000\r\n\r\n{";
+    client.0.write_all(request).await.unwrap();
+    assert_eq!(client.read().await.0, 413);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn every_refusal_reaches_a_client_that_writes_first() {
     let ring = Cluster::start(1, EngineKind::Memory).await;
     let (http, admin) = (ring.addresses(0).http, ring.addresses(0).admin);

@@ -31,7 +31,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(300);
 #[derive(Debug, clap::Args)]
 pub(crate) struct AcceptLoss {
     /// Only shows the losses.
-    #[arg(long, conflicts_with_all = ["yes", "gone"])]
+    #[arg(long, conflicts_with = "yes")]
     dry_run: bool,
 
     /// Does not ask.
@@ -112,20 +112,35 @@ pub(crate) async fn run(
         accepted: true,
         losses: Vec::new(),
     };
-    let mut exit = Exit::Done;
+    let mut failed = Vec::new();
     for (node, loss) in &found {
         match accept(node, loss, (&caller, &gone)).await {
             Ok(loss) => answer
                 .losses
                 .extend(loss.map(|it| show(node, &it, &placement))),
-            Err(error) => {
-                say!("error: {}: {error:#}", node.name);
-                exit = Exit::Failed;
-            }
+            Err(error) => failed.push((node, loss.partition, error)),
         }
     }
+    if !failed.is_empty() {
+        // Once one replica of a partition serves, the others are filled from it, and have nothing left to accept.
+        let left = list(&placement, &caller, connection.node_timeout()).await?;
+        let is_served = |partition| answer.losses.iter().any(|it| it.partition == partition);
+        failed.retain(|(node, partition, _)| {
+            !is_served(*partition)
+                || left
+                    .iter()
+                    .any(|(it, loss)| it.id == node.id && loss.partition == *partition)
+        });
+    }
+    for (node, _, error) in &failed {
+        say!("error: {}: {error:#}", node.name);
+    }
     output::print_done(format, &answer, text);
-    Ok(exit)
+    Ok(if failed.is_empty() {
+        Exit::Done
+    } else {
+        Exit::Failed
+    })
 }
 
 /// Returns the ids of the members with these names.
@@ -213,7 +228,7 @@ fn show(node: &Node, loss: &Loss, placement: &Placement) -> Shown {
 
 fn text(answer: &Answer) -> String {
     if answer.losses.is_empty() {
-        return "No replica waits for a loss to be accepted. Those that are still being filled are not listed.".to_owned();
+        return "No replica waits for a loss to be accepted. Those that are still being filled are not listed: if `annulus status` shows some, look again in a minute.".to_owned();
     }
     let rows = answer.losses.iter().map(|loss| {
         [
@@ -221,20 +236,20 @@ fn text(answer: &Answer) -> String {
             loss.partition.to_string(),
             if loss.share < 1.0 { "a part" } else { "all" }.to_owned(),
             loss.doubtful.to_string(),
-            loss.missing.to_string(),
+            format!("{} or more", loss.missing),
             loss.silent.join(", "),
         ]
     });
     let header = [
         "node",
         "partition",
-        "keys",
+        "keys refused",
         "doubtful",
         "missing",
-        "silent owners",
+        "owners that don't answer",
     ];
     let mut text = output::table(header, &[1, 3, 4], rows);
-    text.push_str("\nDoubtful keys may have an older or a deleted value. Missing ones are gone, and their names can't be read.");
+    text.push_str("\nDoubtful keys may have an older or a deleted value. Missing ones are gone, and their names can't be read. Keys that only the lost disks had can't even be counted.");
     for key in answer.losses.iter().flat_map(|loss| &loss.keys) {
         let _ = write!(text, "\n  {}  {}", key.keyspace, key.key.escape_debug()); // a string takes all
     }

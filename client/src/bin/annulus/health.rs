@@ -194,19 +194,20 @@ impl Health {
 
     /// Adds what the endpoint's node reports, and the status of nodes does not show.
     ///
-    /// A site that is joining others refuses the keys that it shares. Any other critical problem withdraws "well": the
+    /// A site that is joining others refuses the keys that it shares, and a ring that is being restored all. Any other critical problem withdraws "well": the
     /// node may only lag behind what the others say of themselves, but its clients may meet errors meanwhile.
     pub(crate) fn with_problems(self, believed: &ClusterState) -> Self {
         let problems = || believed.problems.iter();
-        let joining = problems().find(|problem| problem.id == "AnnulusSiteJoining");
+        let closed = problems().find_map(|problem| match problem.id.as_str() {
+            "AnnulusSiteJoining" => Some((&problem.title, "shared keyspaces")),
+            "AnnulusRestoring" => Some((&problem.title, "keys")),
+            _ => None,
+        });
         let critical = problems().find(|problem| problem.severity == "critical");
-        let (state, summary) = match (self.state, joining, critical) {
-            (State::Well | State::Degraded, Some(joining), _) => (
+        let (state, summary) = match (self.state, closed, critical) {
+            (State::Well | State::Degraded, Some((why, what)), _) => (
                 State::Unavailable,
-                format!(
-                    "{}: shared keyspaces can't be read or written",
-                    joining.title
-                ),
+                format!("{why}: {what} can't be read or written"),
             ),
             (State::Well, _, Some(critical)) => (
                 State::Degraded,

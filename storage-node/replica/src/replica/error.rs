@@ -82,7 +82,9 @@ pub enum ReplicaError {
         detail: String,
     },
     /// The vnode is being filled from other owners, and does not have all its data yet.
-    #[error("partition {partition} is being rebuilt on this node, if other owners have its data")]
+    #[error(
+        "partition {partition} is being rebuilt on this node, if other owners have its data; if that lasts, see `annulus accept-loss --dry-run`"
+    )]
     Rebuilding {
         /// The partition.
         partition: PartitionId,

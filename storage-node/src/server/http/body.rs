@@ -1,7 +1,7 @@
 //! Reads request bodies, within limits on their size. Their time is limited by `ClientEdge::receive`.
 
 use annulus_proto::model::{ErrorCode, FieldRefused, RequestError, TimeToLive};
-use axum::body::Body;
+use axum::body::{Body, HttpBody as _};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use serde::Deserialize;
@@ -33,14 +33,20 @@ pub(super) async fn read_empty(body: Body) -> Result<Bytes, RequestError> {
 
 /// Reads a body of at most `limit` bytes. The rest of a longer body is not read here, but by the listener.
 pub(super) async fn read(mut body: Body, limit: usize) -> Result<Bytes, RequestError> {
+    let too_large = || {
+        let reason = format!("is longer than the {limit} bytes that it may take here");
+        FieldRefused::too_large("body", reason).into()
+    };
+    if body.size_hint().lower() > limit as u64 {
+        return Err(too_large());
+    }
     let mut collected = BytesMut::new();
     while let Some(frame) = body.frame().await {
         let Ok(data) = frame.map_err(refusal)?.into_data() else {
             continue;
         };
         if collected.len() + data.len() > limit {
-            let reason = format!("is longer than the {limit} bytes that it may take here");
-            return Err(FieldRefused::too_large("body", reason).into());
+            return Err(too_large());
         }
         collected.extend_from_slice(&data);
     }

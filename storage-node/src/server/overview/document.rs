@@ -137,6 +137,9 @@ pub(super) struct Own {
     /// What the node waits for while its site joins others. It is only shown as a problem.
     #[serde(skip)]
     pub(super) joining: Option<String>,
+    /// Whether a backup is being restored into the ring. It is only shown as a problem.
+    #[serde(skip)]
+    pub(super) is_restoring: bool,
     /// Which other sites don't get this node's writes. It is only shown as a problem.
     #[serde(skip)]
     pub(super) sites_behind: Option<String>,
@@ -162,14 +165,17 @@ impl Document {
         let nodes = nodes.unwrap_or_default();
         let left = seen
             .placement
-            .map(|placement| (placement, seen.left(placement, None)));
+            .map(|placement| (placement, seen.left(placement, is_down, None)));
         let lost_without = |disk| {
-            let left = seen.placement.map(|ring| seen.left(ring, Some(disk)));
+            let left = seen
+                .placement
+                .map(|ring| seen.left(ring, is_down, Some(disk)));
             left.map(|left| left.by_state.lost)
         };
         let refusing = lost_without(DiskState::Full);
         let doubtful = lost_without(DiskState::Damaged);
-        let problems = left.map_or_else(Vec::new, |(_, left)| {
+        let problems = left.map_or_else(Vec::new, |(ring, left)| {
+            let is_silent = |it: &Sighting| it.liveness != Liveness::Alive;
             problems::all(&Situation {
                 asked: seen.asked,
                 cluster_name: seen.cluster_name,
@@ -177,6 +183,8 @@ impl Document {
                 left,
                 refusing: refusing.unwrap_or_default(),
                 doubtful: doubtful.unwrap_or_default() - left.by_state.lost,
+                at_risk: seen.left(ring, is_silent, None).by_state.lost,
+                lost_since_ms: seen.lost_since_ms(ring),
                 own: &seen.own,
             })
         });
@@ -203,19 +211,37 @@ impl Document {
     }
 }
 
+fn is_down(sighting: &Sighting) -> bool {
+    sighting.liveness == Liveness::Down
+}
+
 impl Seen<'_> {
-    /// Returns the state of all partitions without the nodes that are down. With `left_out`, nodes whose disks are in
+    /// Returns the time of the failure with which some partition lost its quorum; `None` if none has, or it is unknown.
+    fn lost_since_ms(&self, placement: &Placement) -> Option<u64> {
+        let since = |it: &Sighting| self.chronicle.since_ms(it.node);
+        let down = self.sightings.iter().filter(|it| is_down(it));
+        let mut times: Vec<_> = down.map(since).collect();
+        times.sort_unstable();
+        let harmless = times.partition_point(|time| {
+            let was_down = |it: &Sighting| is_down(it) && since(it) <= *time;
+            self.left(placement, was_down, None).by_state.lost == 0
+        });
+        *times.get(harmless)?
+    }
+
+    /// Returns the state of all partitions without the nodes that count as gone. With `left_out`, nodes whose disks are in
     /// that state do not count either, nor do this node's incomplete copies.
-    fn left(&self, placement: &Placement, left_out: Option<DiskState>) -> Left {
-        let is_down = |node| {
-            let sighting = self.sighting(node);
-            sighting.is_some_and(|sighting| sighting.liveness == Liveness::Down)
-        };
+    fn left(
+        &self,
+        placement: &Placement,
+        is_gone: impl Fn(&Sighting) -> bool,
+        left_out: Option<DiskState>,
+    ) -> Left {
         let is_left_out =
             |node| left_out.is_some() && self.facts(node).map(|facts| facts.disk) == left_out;
         let nodes = placement.nodes().iter().map(|node| node.id);
         let is_away: Vec<bool> = nodes
-            .map(|node| is_down(node) || is_left_out(node))
+            .map(|node| self.sighting(node).is_some_and(&is_gone) || is_left_out(node))
             .collect();
         copies::left(placement, |owner, partition| {
             let owner = usize::from(owner.0);

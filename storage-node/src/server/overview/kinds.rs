@@ -30,7 +30,7 @@ impl Kind {
     }
 }
 
-static KINDS: [Kind; 34] = [
+static KINDS: [Kind; 35] = [
     Kind {
         id: "AnnulusUnavailable",
         severity: Severity::Critical,
@@ -85,6 +85,13 @@ static KINDS: [Kind; 34] = [
         severity: Severity::Warning,
         means: "Requests in shared keyspaces are refused until another site has sent all data.",
         to_do: "Keep clients at the other sites meanwhile.",
+    },
+    Kind {
+        id: "AnnulusRestoring",
+        severity: Severity::Warning,
+        means: "Requests are refused until the restore of a backup is complete.",
+        to_do: "Wait. If it was interrupted, run it again with `--continue`; to give up the rest, delete the keyspace \
+                `restoring-<backup>`.",
     },
     Kind {
         id: "AnnulusDiskNearlyFull",
@@ -154,7 +161,7 @@ static KINDS: [Kind; 34] = [
         severity: Severity::Warning,
         means: "Replicas are rebuilt from the other owners, if enough of these are intact; otherwise some keys can't \
                 be read.",
-        to_do: "Lose no further disk.",
+        to_do: "Lose no further disk. If keys stay unreadable, see `annulus accept-loss --dry-run`.",
     },
     Kind {
         id: "AnnulusCopiesNotMended",

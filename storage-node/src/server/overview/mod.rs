@@ -230,6 +230,7 @@ impl Overview {
             clock_problem,
             certificate_expired: sources.certificate_expired(),
             joining: sources.joining(),
+            is_restoring: sources.node.keyspaces.has_restore_mark(),
             sites_behind: sources.sites_behind(),
             unreached: sources.membership.view().cut_off_from(sources.clock.now()),
             hints: placement.map_or_else(BTreeMap::new, |placement| self.hints(placement)),

@@ -17,6 +17,8 @@ const NAMED: usize = 3;
 
 /// Name of the problem that this site is joining others. It refuses all keys of shared keyspaces meanwhile.
 const JOINING: &str = "AnnulusSiteJoining";
+/// Name of the problem that a backup is being restored. The ring refuses all keys meanwhile.
+const RESTORING: &str = "AnnulusRestoring";
 
 /// State of the cluster in one word.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, strum::IntoStaticStr)]
@@ -75,6 +77,10 @@ pub(super) struct Situation<'a> {
     /// Number of partitions that may not answer reads: a quorum of their owners is up, but not without those that mend
     /// copies. Nodes don't tell each other which copies these are.
     pub(super) doubtful: u32,
+    /// Number of partitions that lack their quorum if the suspects are down, too.
+    pub(super) at_risk: u32,
+    /// When the first partition lost its quorum, in milliseconds since 1970.
+    pub(super) lost_since_ms: Option<u64>,
     pub(super) own: &'a Own,
 }
 
@@ -85,7 +91,13 @@ pub(super) fn verdict(refusing: Option<u32>, none_stamps: bool, problems: &[Prob
         None => Verdict::Founding,
         Some(1..) => Verdict::Unavailable,
         Some(_) if none_stamps => Verdict::Unavailable,
-        Some(_) if problems.iter().any(|one| one.id == JOINING) => Verdict::Unavailable,
+        Some(_)
+            if problems
+                .iter()
+                .any(|one| matches!(one.id, JOINING | RESTORING)) =>
+        {
+            Verdict::Unavailable
+        }
         Some(_) if problems.iter().any(|one| one.severity < Severity::Notice) => Verdict::Degraded,
         Some(_) => Verdict::Healthy,
     }
@@ -109,6 +121,7 @@ pub(super) fn all(situation: &Situation<'_>) -> Vec<Problem> {
         situation.clock(),
         situation.certificate(),
         situation.joining(),
+        situation.restoring(),
         situation.sites(),
     ];
     let mut all: Vec<_> = all.into_iter().flatten().collect();
@@ -139,20 +152,30 @@ impl Situation<'_> {
         // A node whose disk hangs is heard, and counts as down all the same.
         let hung = self.that(|node| is_down(node) && node.disk() == Some(DiskState::Hung.as_str()));
         let cause = last_words(&hung);
-        if down.len() + 1 == self.nodes.len() && down.len() > 1 && hung.is_empty() {
-            let title = format!("{} hears of no other node", self.asked);
-            let facts = "Either it is cut off, or all others are down. ";
-            return Some(Problem {
-                // Seen from other nodes, only one node has a problem. But clients that use this one find that requests
-                // fail.
-                severity: Severity::Critical,
-                ..self.problem("AnnulusNodeCutOff", title, facts, &down)
-            });
-        }
         if counts.lost > 0 {
             let lost = counts.lost;
-            let title = format!("{lost} of {all} partitions can't be served: {names} {is} down");
-            return Some(self.problem("AnnulusUnavailable", title, &cause, &down));
+            let is_alone = down.len() + 1 == self.nodes.len() && down.len() > 1 && hung.is_empty();
+            let (title, facts) = if is_alone {
+                let asked = self.asked;
+                let title = format!("requests fail: {names} are down, or {asked} is cut off");
+                (
+                    title,
+                    format!("{asked} hears of no other node: if they run, look at its network. "),
+                )
+            } else {
+                (
+                    format!("{lost} of {all} partitions can't be served: {names} {is} down"),
+                    cause,
+                )
+            };
+            let problem = self.problem("AnnulusUnavailable", title, &facts, &down);
+            return Some(Problem {
+                since_ms: self.lost_since_ms,
+                ..problem
+            });
+        }
+        if self.at_risk > 0 {
+            return None; // `suspect` names these nodes, too
         }
         let title = format!("{names} {is} down");
         if self.doubtful > 0 {
@@ -191,7 +214,22 @@ impl Situation<'_> {
         Some(problem)
     }
 
+    /// Returns the problem that nodes are suspects, if there are any. Requests fail long before these count as down.
     fn suspect(&self) -> Option<Problem> {
+        if self.at_risk > 0 && self.left.by_state.lost == 0 {
+            let silent = self.that(|node| node.liveness != Liveness::Alive.as_str());
+            let (at_risk, all) = (self.at_risk, self.left.by_state.all());
+            let title = format!("requests may fail: no answer from {}", names(&silent));
+            let to_do = Kind::named("AnnulusUnavailable").to_do;
+            return Some(Problem {
+                severity: Severity::Critical,
+                text: format!(
+                    "Without them, {at_risk} of {all} partitions lack their quorum. {to_do}"
+                ),
+                since_ms: silent.iter().filter_map(|(_, node)| node.since_ms).max(),
+                ..self.problem("AnnulusSuspect", title, "", &silent)
+            });
+        }
         let suspects =
             self.that(|node| node.liveness == Liveness::Suspect.as_str() && !node.is_unreached);
         let does = match suspects.len() {
@@ -252,6 +290,14 @@ impl Situation<'_> {
     fn joining(&self) -> Option<Problem> {
         let facts = format!("So far: {}. ", self.own.joining.as_ref()?);
         Some(self.problem(JOINING, "this site is joining".to_owned(), &facts, &[]))
+    }
+
+    /// Returns the problem that a backup is being restored, if one is.
+    fn restoring(&self) -> Option<Problem> {
+        let title = "a backup is being restored".to_owned();
+        self.own
+            .is_restoring
+            .then(|| self.problem(RESTORING, title, "", &[]))
     }
 
     /// Returns the problem that other sites don't get this node's writes, if there are any.

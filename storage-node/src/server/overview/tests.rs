@@ -72,7 +72,17 @@ impl Told {
                 let sighting = sightings.iter().find(|sighting| sighting.node == id);
                 sighting.map_or(Liveness::Alive, |sighting| sighting.liveness)
             };
-            chronicle.note(ring, believed, 2_000);
+            // The nodes fail a second apart.
+            for last in 2..=5 {
+                let so_far = |id| {
+                    if id <= node(last) {
+                        believed(id)
+                    } else {
+                        Liveness::Alive
+                    }
+                };
+                chronicle.note(ring, so_far, 1_000 * u64::try_from(last).unwrap());
+            }
         }
         let document = Document::of(Seen {
             asked: "node-1",
@@ -177,6 +187,28 @@ fn partitions_below_their_quorum_make_a_ring_unavailable() {
         title,
         "4 of 8 partitions can't be served: node-2, node-3 are down"
     );
+    assert_eq!(
+        document["problems"][0]["since_ms"], 3_000,
+        "the first failure cost no quorum"
+    );
+}
+
+#[test]
+fn a_suspect_beside_a_node_that_is_down_means_that_requests_may_fail() {
+    let mut told = Told::default();
+    told.believed[..2].copy_from_slice(&[Liveness::Down, Liveness::Suspect]);
+    let document = told.document();
+    assert_eq!(
+        ids(&document),
+        ["AnnulusSuspect"],
+        "nothing says that they go on"
+    );
+    let problem = &document["problems"][0];
+    assert_eq!(problem["severity"], "critical");
+    assert_eq!(
+        problem["title"],
+        "requests may fail: no answer from node-2, node-3"
+    );
 }
 
 #[test]
@@ -186,8 +218,9 @@ fn a_node_that_hears_of_nobody_says_that_it_may_be_wrong() {
         ..Told::default()
     };
     let document = told.document();
-    assert_eq!(ids(&document), ["AnnulusNodeCutOff"]);
-    assert_eq!(document["problems"][0]["severity"], "critical");
+    assert_eq!(ids(&document), ["AnnulusUnavailable"]);
+    let title = "requests fail: node-2, node-3, node-4 and 1 more are down, or node-1 is cut off";
+    assert_eq!(document["problems"][0]["title"], title);
 }
 
 #[test]

@@ -4,8 +4,8 @@
 //! wrong endpoint nor another backup mixes old states into live data.
 //!
 //! A mark is a keyspace because more than half of the cluster's nodes decide on each of these, one after the other: of
-//! two restores that begin at the same time, at least one sees both marks. While a cluster has a mark, it is not backed
-//! up, and its nodes do not reap the own records of collections, nor strong keys.
+//! two restores that begin at the same time, at least one sees both marks. While a cluster has a mark, it refuses clients, it is not
+//! backed up, and its nodes do not reap the own records of collections, nor strong keys.
 
 use annulus_backup::Kept;
 use annulus_client::{Client, ErrorCode, KeyspaceName, KeyspaceRules};

@@ -53,7 +53,7 @@ impl Place {
             None => std::env::var_os(VARIABLE).map(|text| (VARIABLE, text.into_encoded_bytes())),
         };
         let keys = given.map(|(source, text)| {
-            Keys::parse(&String::from_utf8_lossy(&text)).map_err(|why| {
+            Keys::parse(&annulus_tls::text_of(&text)).map_err(|why| {
                 UsageError(format!(
                     "{source}: {why}; `openssl rand -base64 32` makes one"
                 ))
@@ -82,7 +82,7 @@ fn parse(text: &str) -> Result<Location, String> {
         None if rest == text && is_plain(text) => folder(text),
         None => Err(anyhow!(
             "is not a backup location; write it as /mnt/backups, ./backups, s3://bucket/prefix, gs://bucket/prefix or \
-             az://container/prefix"
+             az://container/prefix. Only a shell replaces ~ and variables"
         )),
     };
     location.map_err(|error| format!("{error:#}"))

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_tls::read_pem;
+use annulus_tls::{read_pem, text_of};
 use anyhow::{Context as _, ensure};
 use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
@@ -127,7 +127,7 @@ fn client_options() -> anyhow::Result<ClientOptions> {
         return Ok(options);
     };
     let pem = read_pem(given).context(AUTHORITIES)?;
-    let found = Certificate::from_pem_bundle(&pem).unwrap_or_default();
+    let found = Certificate::from_pem_bundle(text_of(&pem).as_bytes()).unwrap_or_default();
     ensure!(
         !found.is_empty(),
         "{AUTHORITIES} has no certificates in PEM"

@@ -25,8 +25,8 @@ use crate::{admin, text};
 
 /// Restores a backup: into a new cluster, or one keyspace into a running one.
 ///
-/// The new cluster may have any number of nodes, partitions and replicas. Point no clients at it
-/// before the command has ended. With --keyspace, keys are written into a running cluster as clients
+/// The new cluster may have any number of nodes, partitions and replicas. It refuses clients until
+/// the restore is complete. With --keyspace, keys are written into a running cluster as clients
 /// would write them: those that are there stay as they are, unless --overwrite is given. What is
 /// damaged is named and left out, and the command fails then.
 ///
@@ -145,8 +145,8 @@ async fn bring_back(
     let exit = report(&answer.damaged, "are damaged and were not restored");
     if !answer.damaged.is_empty() {
         say!(
-            "hint: once the files are repaired, --continue restores them. If you give them up, run `annulus keyspace \
-             delete {mark}`: this keyspace only notes how far the restore has come"
+            "hint: the cluster refuses clients so far. Once the files are repaired, --continue restores them. To give \
+             them up and serve the rest, run `annulus keyspace delete {mark}`"
         );
     }
     Ok(exit)

@@ -75,7 +75,11 @@ pub(super) fn read_settings(path: Option<&Path>) -> anyhow::Result<Map<String, V
     let Some(path) = path else {
         return Ok(Map::new());
     };
-    let read = || anyhow::Ok(serde_saphyr::from_str(&fs::read_to_string(path)?)?);
+    let read = || {
+        anyhow::Ok(serde_saphyr::from_str(&annulus_tls::text_of(&fs::read(
+            path,
+        )?))?)
+    };
     read().with_context(|| format!("--settings: read {}", path.display()))
 }
 
