@@ -191,7 +191,19 @@ async fn a_restore_does_not_claim_a_keyspace_that_was_made_again_meanwhile() {
     let ring = backed_up(dirs, 1).await;
     let (endpoint, from) = (ring.endpoint(1), place.to_str().unwrap().to_owned());
     let slow = spawn(move || annulus(&endpoint, &["backup", "restore", &from, "--rate=20KiB"]));
-    eventually("some keys are back", || orders_in(&ring) > 50);
+    eventually("some partitions have their checkpoints", || {
+        let all = ring.annulus(1, &["keyspace", "list"]).stdout;
+        let mark = all
+            .split_whitespace()
+            .find(|it| it.starts_with("restoring-"));
+        mark.is_some_and(|mark| {
+            ring.annulus(1, &["list", "--keyspace", mark])
+                .stdout
+                .lines()
+                .count()
+                > 4
+        })
+    });
     ring.annulus(1, &["keyspace", "delete", "orders", "--yes"])
         .ok();
     ring.annulus(1, &["keyspace", "create", "orders"]).ok();
