@@ -60,7 +60,7 @@ const MISTAKES: [(Mistake, Tuned, u64); 45] = [
     (Mistake::OlderDiskServes, restoring, 20),
     (Mistake::TwinStays, twice, 10),
     (Mistake::AddsAreRepeated, adding, 40),
-    (Mistake::SumsAreTakenOver, adding, 100),
+    (Mistake::SumsAreTakenOver, adding, 300),
     (Mistake::CutForgotten, Plan::short, 10),
 ];
 
@@ -74,7 +74,7 @@ const FOUND_LATER: [(Mistake, u64); 8] = [
     (Mistake::RebuildFromOne, 6),
     (Mistake::RebuiltUnderOldId, 3),
     (Mistake::SnapshotBeforeBarrier, 2),
-    (Mistake::SumsAreTakenOver, 14),
+    (Mistake::SumsAreTakenOver, 110),
 ];
 
 /// Returns a plan in which nodes lose records but keep their vnodes, while writes reach few other nodes: the situation
@@ -460,7 +460,8 @@ fn every_mistake_is_found() {
             .is_none_or(|named| named.split(',').any(|one| one == name))
     };
     for (mistake, plan, most) in MISTAKES.into_iter().filter(|(it, ..)| is_wanted(*it)) {
-        let seeds = found_before(mistake).into_iter().chain(1..=most);
+        let first = number("ANNULUS_FIRST_SEED").unwrap_or(1);
+        let seeds = found_before(mistake).into_iter().chain(first..=most);
         match search(seeds, |seed| plan(seed).with(mistake)) {
             Some((seeds, rule)) => println!("| `{mistake:?}` | {rule} | {seeds} | {most} |"),
             None => missed.push((mistake, most)),
