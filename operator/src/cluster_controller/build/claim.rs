@@ -1,6 +1,6 @@
 //! The volume claim of a node: its disk, and so its identity.
 //!
-//! It has no owner, so garbage collection never takes it: see `deletion`.
+//! The claim has no owner, so garbage collection never takes it: see `deletion`.
 
 use std::collections::BTreeMap;
 

@@ -18,7 +18,7 @@ const TYPE: &str = "annulus.dev/user";
 
 /// Returns the first user, who may do everything. It is created once, and users may restrict it afterwards.
 ///
-/// It stays as long as the data does, or a cluster that is made again would have all rights again.
+/// The user stays as long as the data does, or a cluster that is made again would give it all rights again.
 pub(crate) fn first_user(cluster: &ValidCluster) -> KVUser {
     let spec = KVUserSpec {
         cluster: cluster.name.clone(),

@@ -55,7 +55,7 @@ pub(crate) struct PassResults {
     pub(crate) key_lost: bool,
     /// Result of issuing certificates.
     pub(crate) certified: Certified,
-    /// What is to be said of the Job of a restore.
+    /// Reason and message that the status gives for the Job of a restore.
     pub(crate) restore: Option<(Reason, String)>,
     /// Which nodes may be evicted.
     pub(crate) evictions: Option<Evictions>,

@@ -1,7 +1,7 @@
 //! Gets the leaves that a vnode could not get when it was filled.
 //!
 //! Invariant: a leaf is proven once the vnode has all that N-W+1 other owners hold in it, for whom it is not unproven.
-//! That is the rule for a whole vnode, applied to one leaf.
+//! A whole vnode is filled by the same rule.
 
 use annulus_proto::peer::v1::ScanStates;
 use annulus_replica::hash_tree::{Leaf, Leaves};
